@@ -44,15 +44,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A tenant on {{ $labels.database }} is not being served.
-          description: No limit holds it back. Long tasks may hold every thread, or claims may be failing.
+          description: manage.py tenantfair_health --show-tenants names the task and tenant that hold the threads, if any do.
 
       - alert: TenantfairWorkersBehind
         expr: max by (database) (tenantfair_warning{kind="workers_behind"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A run on {{ $labels.database }} has waited for a thread for over 15 minutes.
-          description: Add workers, or cap the tenant that has the backlog.
+          summary: The backlog on {{ $labels.database }} keeps growing, or does not drain.
+          description: Add workers, unless manage.py tenantfair_health names a task whose long runs hold the threads.
 
       - alert: TenantfairLeasesExpired
         expr: max by (database) (tenantfair_problem{kind="expired_leases"}) > 0
@@ -107,7 +107,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: More than 5 % of the runs on {{ $labels.database }} fail for good.
+          summary: More than 5 % of the runs on {{ $labels.database }} fail permanently.
           description: The admin's dashboard groups the failures by task and error.
 
       - alert: TenantfairRetryLoop
@@ -125,6 +125,46 @@ groups:
         annotations:
           summary: Workers on {{ $labels.database }} cannot import a task, or its arguments do not fit.
           description: manage.py tenantfair_health names the task.
+
+      - alert: TenantfairTenantFailing
+        expr: max by (database) (tenantfair_warning{kind=~"runs_failing|retry_loop|schedule_not_firing|schedule_failing"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: One tenant or a few runs on {{ $labels.database }} keep failing.
+          description: manage.py tenantfair_health --show-tenants names the tenant, the task and its error.
+
+      - alert: TenantfairRunsExpired
+        expr: max by (database) (tenantfair_warning{kind="runs_expired"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Runs on {{ $labels.database }} were cancelled because they did not start in time.
+          description: manage.py tenantfair_health names the task.
+
+      - alert: TenantfairQuotaFull
+        expr: max by (database) (tenantfair_warning{kind="quota_full"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A tenant's backlog quota on {{ $labels.database }} is full, or nearly so.
+          description: manage.py tenantfair_health --show-tenants names the tenant.
+
+      - alert: TenantfairBatchOld
+        expr: max by (database) (tenantfair_warning{kind="old_batch"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A batch on {{ $labels.database }} has been open for over a day.
+          description: manage.py tenantfair_health names it, and manage.py tenantfair_explain says what it waits for.
+
+      - alert: TenantfairLongPause
+        expr: max by (database) (tenantfair_warning{kind=~"domain_paused|queues_paused|tasks_paused|tenants_paused"}) > 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: Work on {{ $labels.database }} has been paused for a day.
+          description: manage.py tenantfair_health names the pause and its author.
 
       - alert: TenantfairClaimsRefused
         expr: sum by (result) (increase(tenantfair_claim_calls_total{result!="ok"}[5m])) > 0

@@ -3,16 +3,19 @@
 import math
 import random
 from collections.abc import Iterable
+from dataclasses import asdict
 from datetime import timedelta
 
 from django.utils import timezone
 
-from tenantfair.models import Run
+from tenantfair.models import Run, Survey
 from tenantfair.monitoring import activity
+from tenantfair.monitoring.backlog import Backlog
 
 STARTS_PER_MINUTE = 280
 # The waits have been longer for this many minutes.
 INCIDENT_MINUTES = 25
+IMPORT_MINUTES = 15
 
 
 def record(failures: Iterable[Run]) -> None:
@@ -28,6 +31,16 @@ def record(failures: Iterable[Run]) -> None:
         tally.add_failure(run.task_path, error_class)
         activity.record(tally, age=timezone.now() - run.updated_at)
     activity.prune()
+
+
+def record_backlog() -> None:
+    """Record made-up counts of due runs, which rise to today's number with an import and then fall."""
+    backlog, now = Backlog(), timezone.now()
+    due = Run.objects.filter(wake_at__lte=now).count()
+    for age in range(24 * 60, 0, -1):
+        arrived = min(max((INCIDENT_MINUTES - age) / IMPORT_MINUTES, 0), 1)
+        backlog.remember(now.timestamp() - 60 * age, round(arrived * (due + age * STARTS_PER_MINUTE / 2)))
+    Survey.objects.update_or_create(defaults={"backlog": asdict(backlog)})
 
 
 def _tally(chance: random.Random, age: int, minutes: int) -> activity.Tally:

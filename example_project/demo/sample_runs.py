@@ -53,6 +53,7 @@ def create(flood: int) -> None:
         ]
     )
     _batches()
+    sample_activity.record_backlog()
 
 
 def _batches() -> None:

@@ -98,7 +98,7 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
                 str(STATE_LABELS[word]),
                 number(figures.count(path, word)),
                 links.runs(task=path, state=_filter(word)),
-                is_bad=word in _TROUBLE and group.counts[word] > 0,
+                is_bad=word in _TROUBLE and bool(figures.count(path, word)),
             )
             for word in WORDS
         ]

@@ -117,9 +117,9 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
 
 
 def _from_workers(database: Database) -> dict[str, list[str]]:
-    """Return the queues that no worker serves, and the busy tenants to which none can lend more threads."""
+    """Return the queues that no worker serves, and the busy tenants for which none has another thread."""
     if not database.value("may_read_workers"):
-        return {"unserved": [], "borrowers": []}
+        return {"unserved": [], "served": []}
     unfinished = Run.objects.using(database.alias).filter(status="running").order_by()
     lanes = set(unfinished.filter(claim_token__isnull=False).values_list("scope_key", "queue_name"))
     capacity = read_capacity(database.alias).for_tenants({key for key, _ in lanes}, database)
@@ -127,7 +127,7 @@ def _from_workers(database: Database) -> dict[str, list[str]]:
         "unserved": list(
             filter(capacity.leaves_out, unfinished.values_list("queue_name", flat=True).distinct())
         ),
-        "borrowers": [key for key, queue in lanes if capacity.awaits_loan(queue, key)],
+        "served": [key for key, queue in lanes if capacity.cause(queue, key) == "workers_full"],
     }
 
 

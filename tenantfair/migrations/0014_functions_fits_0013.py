@@ -1,4 +1,4 @@
-"""Installs new and changed functions, and columns for reserves and queue limits. 0.3.0 works with them."""
+"""Installs functions, and columns for reserves, queue limits and the survey. 0.3.0 works with them."""
 
 from typing import Any
 
@@ -33,6 +33,7 @@ class Migration(migrations.Migration):
             "workerstatus", "reserve", models.IntegerField(db_default=0, verbose_name="reserved threads")
         ),
         migrations.AddField("survey", "gauges", models.JSONField(null=True)),
+        migrations.AddField("survey", "backlog", models.JSONField(null=True)),
         # The reverse, too, has to take its locks in order.
         migrations.RunSQL(migrations.RunSQL.noop, load("lock_beside_workers")),
     ]

@@ -126,6 +126,8 @@ class Survey(DerivedState):
     finished_at = models.DateTimeField(null=True)
     # Recent readings that scrapes share, as `monitoring.shared_gauges` writes them.
     gauges = models.JSONField(null=True)
+    # The counts of the due runs, as `monitoring.backlog.Backlog` writes them.
+    backlog = models.JSONField(null=True)
 
     class Meta:
         default_permissions = ()

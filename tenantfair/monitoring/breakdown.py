@@ -1,16 +1,17 @@
 """Adds up runs by task or by queue.
 
 No index of runs has either, so it groups the first `WINDOW` runs of each state's index.
+`add_hidden()` finds the groups that a flood keeps out of those.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 from django.db import models
 from django.db.models import F, Q, QuerySet
@@ -18,6 +19,7 @@ from django.db.models import F, Q, QuerySet
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only, without_indexes, without_sorts
 from tenantfair.models import Run
+from tenantfair.monitoring.backlog import Column, DueRuns
 from tenantfair.monitoring.loads import Count, Wait
 from tenantfair.runs.states import IS_RETRYING, SLICES, State
 
@@ -25,6 +27,9 @@ WINDOW: Final = 10_000
 # `depths()` reads so many runs for each of so many waits.
 _LANE_ROWS: Final = 1000
 _LANES: Final = 100
+# `add_hidden()` reads so many failures of each of so many tasks.
+_FAILED_ROWS: Final = 100
+_FAILED_TASKS: Final = 500
 
 # The word under which each state of an unfinished run is counted.
 _COUNTED_AS: Final[dict[State, str]] = {
@@ -70,16 +75,17 @@ class Breakdown:
     # How many finished runs were read, and when the earliest of them ended.
     finished: int = 0
     since: datetime | None = None
+    # By name and word: counts that include runs beyond the ones read.
+    beyond: dict[tuple[str, str], Count] = field(default_factory=dict)
 
     def count(self, name: str, word: str) -> Count:
-        """Return a group's number of runs in a state. Finished runs are exactly those among the ones read."""
+        """Return a group's number of runs in a state."""
         is_bound = word in self.cut_short and word not in _OUTCOMES
-        return Count(self.groups[name].counts[word], "at_least" if is_bound else "exact")
+        seen = Count(self.groups[name].counts[word], "at_least" if is_bound else "exact")
+        return max(seen, self.beyond.get((name, word), seen), key=int)
 
 
-def read(
-    by: Literal["task_path", "queue_name"], runs: QuerySet[Run], scope_keys: Collection[str] | None = None
-) -> Breakdown:
+def read(by: Column, runs: QuerySet[Run], scope_keys: Collection[str] | None = None) -> Breakdown:
     """Group `runs`. A queryset that is limited to some tenants needs their `scope_keys` to stay bounded."""
     found = Breakdown()
     # With statistics from before a flood, the planner might sort all of it instead.
@@ -110,6 +116,25 @@ def read(
         found.cut_short.update(_OUTCOMES)
     found.since = min((row["since"] for row in rows), default=None)
     return found
+
+
+def add_hidden(found: Breakdown, by: Column, surveyed: Mapping[str, DueRuns], *, using: str) -> None:
+    """Add the groups of all tenants whose due or failed runs lie beyond the ones read."""
+    with index_scans_only(using), without_sorts(using):
+        if "due" in found.cut_short:
+            found.beyond |= {(name, "due"): Count(due.number, "surveyed") for name, due in surveyed.items()}
+            # These are what has arrived since the survey, and they need no worker.
+            newest = SLICES["queued"].of(Run.objects.using(using), None).reverse()
+            for name, due in Counter(newest.values_list(by, flat=True)[:WINDOW]).items():
+                found.groups[name].counts |= Counter(due=due)
+        if "failed" in found.cut_short and by == "task_path":
+            sizes = {"tasks": _FAILED_TASKS, "count_limit": _FAILED_ROWS}
+            for name, failed, is_exact in Database(using).rows("count_failed_tasks", sizes):
+                # Otherwise the count would not fit the task's failure rate.
+                if not found.groups[name].ended:
+                    found.beyond[name, "failed"] = Count(failed, "exact" if is_exact else "at_least")
+    for name, _ in found.beyond:
+        found.groups.setdefault(name, Group())
 
 
 def depths(waits: Iterable[Wait], *, using: str) -> Counter[str]:

@@ -20,9 +20,11 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition, Run, Schedule, Survey, WorkerStatus
 from tenantfair.models.runs import lease_has_expired
+from tenantfair.monitoring.backlog import read_backlog
 from tenantfair.monitoring.loads import MEASURES, STATES, Count, Measure, TenantLoad, Wait, measure
 from tenantfair.monitoring.retries import Retries, read_retries
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
+from tenantfair.monitoring.trend import Trend
 from tenantfair.policy.inspection import count_own_writes
 from tenantfair.quantities import is_integer, shown
 from tenantfair.runs.capacity import Capacity, read_capacity
@@ -83,6 +85,7 @@ class Running(NamedTuple):
     claimed_by: str | None
     age: timedelta
     has_expired: bool
+    queue_name: str
 
 
 class _Surveyed(NamedTuple):
@@ -145,6 +148,15 @@ class Figures:
         with index_scans_only(self.using):
             runs = [Running(*row) for row in annotated.values_list(*Running._fields)[:LIVE_ROWS]]
         return sorted(runs, key=lambda run: run.age, reverse=True)
+
+    @cached_property
+    def trend(self) -> Trend:
+        """How the number of due runs has changed. It is known only for the whole domain."""
+        now = self.now.timestamp()
+        counts = [] if self.among is not None else read_backlog(self.using).history
+        if counts and self.totals.due.is_exact:
+            counts = [*counts, (now, self.totals.due.value)]
+        return Trend(counts, now)
 
     @property
     def is_complete(self) -> bool:
@@ -264,7 +276,9 @@ class Figures:
 
     @cached_property
     def _surveyed(self) -> _Surveyed:
-        survey = Survey.objects.using(self.using).annotate(age=Now() - F("finished_at")).first()
+        survey = (
+            Survey.objects.using(self.using).defer("backlog").annotate(age=Now() - F("finished_at")).first()
+        )
         if survey is None:
             return _Surveyed(set(), {}, None)
         finished = SurveyPass(**survey.finished)

@@ -10,6 +10,7 @@ from typing import Any, Final, Literal, get_args
 from tenantfair.core.reasons import Cause, Limit, WorkerCause
 from tenantfair.db import Database
 from tenantfair.policy.inspection import COUNT_LIMIT
+from tenantfair.policy.options import quota_in_force
 from tenantfair.runs.capacity import Capacity
 
 Measure = Literal["wait", "backlog", "running"]
@@ -85,6 +86,18 @@ class TenantLoad:
     waits: tuple[Wait, ...]
     # Its fraction of the running runs, from 0 to 1.
     share: float = 0.0
+    _: KW_ONLY
+    unfinished: int = 0
+    # Its `max_backlog` in force.
+    quota: int | None = None
+    # If it has due runs: how long ago the newest became due, and how long ago a run finished.
+    since_arrival: timedelta | None = None
+    since_finish: timedelta | None = None
+
+    @property
+    def is_near_quota(self) -> bool:
+        """Whether it has used 90 % of its quota. Each finish takes a full tenant just below the whole."""
+        return self.quota is not None and 10 * self.unfinished >= 9 * self.quota
 
     @property
     def wait(self) -> timedelta | None:
@@ -98,7 +111,7 @@ class TenantLoad:
 
     @property
     def main_wait(self) -> Wait | None:
-        """The wait to mend first: a missing worker comes before a cap, a rate and any longer wait."""
+        """The wait to fix first: a missing worker comes before a cap, a rate and any longer wait."""
         for wait in self.waits:
             if wait.workers == "no_worker" and wait.cause != "paused":
                 return replace(wait, cause="no_worker", is_between_runs=False)
@@ -125,6 +138,10 @@ def measure(database: Database, scope_keys: Iterable[str], capacity: Capacity) -
             row["scope_key"],
             _counts(row),
             tuple(sorted(_waits(row, capacity), key=lambda wait: (wait.since, wait.cause))),
+            unfinished=row["unfinished"],
+            quota=quota_in_force(row["max_backlog"]),
+            since_arrival=row["since_arrival"],
+            since_finish=row["since_finish"],
         )
         for row in rows
     ]
@@ -149,7 +166,7 @@ def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
         has_let_go = None if limit else _limit_that_let_go(row, since, ready_since, capacity, queue)
         cause = limit or has_let_go or workers
         # A member without a run of its own is not being served, whatever its group holds.
-        is_served = row["running"] and capacity.awaits_loan(queue, row["scope_key"])
+        is_served = row["running"] and workers == "workers_full"
         if limit or has_let_go or is_served:
             stalled_for = _NO_TIME
         elif row["moved_at"] is None or capacity.leaves_out(queue):

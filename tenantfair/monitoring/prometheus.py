@@ -27,7 +27,7 @@ from tenantfair.metrics import CONTENT_TYPE
 from tenantfair.metrics.exposition import registry_of
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.figures import Figures, read
-from tenantfair.monitoring.findings import PROBLEM_KINDS, WARNING_KINDS, problems, warnings
+from tenantfair.monitoring.findings import KINDS, PROBLEM_KINDS, WARNING_KINDS, find
 from tenantfair.monitoring.shared_gauges import recent_or_new
 from tenantfair.monitoring.survey import LEADERS
 from tenantfair.quantities import is_integer, read_seconds, shown
@@ -132,11 +132,10 @@ def _findings(figures: Figures) -> Iterator[Sample]:
     left_out = (
         () if "tenantfair_activitybucket" in figures.readable else ("failures_rising", "too_many_failures")
     )
-    for gauge, find, known in ((PROBLEM, problems, PROBLEM_KINDS), (WARNING, warnings, WARNING_KINDS)):
-        kinds = [kind for kind in known if kind not in left_out]
-        found = {each.kind for each in find(figures=figures, kinds=kinds)}
-        for kind in kinds:
-            yield Sample(gauge, kind in found, (kind,))
+    kinds = [kind for kind in KINDS if kind not in left_out]
+    found = {(WARNING if each.is_warning else PROBLEM, each.kind) for each in find(figures, kinds=kinds)}
+    for gauge, known in ((PROBLEM, PROBLEM_KINDS), (WARNING, WARNING_KINDS)):
+        yield from (Sample(gauge, (gauge, kind) in found, (kind,)) for kind in known if kind in kinds)
 
 
 class DomainCollector(Collector):

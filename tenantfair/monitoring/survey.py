@@ -15,16 +15,17 @@ from tenantfair.core.reasons import LIMIT_CAUSES
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run, Schedule, Survey
+from tenantfair.monitoring.backlog import Backlog
 from tenantfair.monitoring.loads import TenantLoad, measure
 from tenantfair.runs.capacity import Capacity
-from tenantfair.runs.states import SLICES
+from tenantfair.runs.states import SLICES, database_now
 
 TENANTS_PER_STEP: Final = 250
 FAILED_RUNS_PER_STEP: Final = 20_000
 # How many tenants are kept for each measure. The ranking of each limit keeps half as many.
 LEADERS: Final = 50
 _LEADERS_PER_QUEUE: Final = 5
-# Bounds the stored survey, however many queues there are. The three measures are always ranked.
+# Bounds the stored survey, however many queues there are. The measures and the quotas are always ranked.
 _MOST_RANKINGS: Final = 32
 
 # A step is followed by a rest of this many times its duration, so the survey uses 5 % of one connection.
@@ -37,7 +38,7 @@ _REST_BETWEEN_PASSES: Final = 30.0
 class SurveyPass:
     """The totals and rankings that one pass has collected so far."""
 
-    # A pass reads the tenants by ring position, and then the failed runs by id.
+    # A pass reads the tenants by ring position, then the due runs, and then the failed runs by id.
     after_position: int = 0
     after_failed_run: int | None = None
     counts: dict[str, int] = field(default_factory=dict)
@@ -69,6 +70,8 @@ def _scores(tenant: TenantLoad) -> Iterator[tuple[str, float, int]]:
         yield "backlog", tenant.backlog.value, LEADERS
     if tenant.running:
         yield "running", tenant.running, LEADERS
+    if tenant.is_near_quota:
+        yield "quota", tenant.unfinished, LEADERS
     if tenant.waits:
         yield "wait", -tenant.waits[0].since.timestamp(), LEADERS
     for wait in tenant.waits:
@@ -93,16 +96,19 @@ def step(using: str) -> float:
         survey = surveys.select_for_update(skip_locked=True).filter(next_step_at__lte=Now()).first()
         if survey is None:
             return _REST_BETWEEN_PASSES
-        progress = SurveyPass(**survey.current)
+        progress, backlog = SurveyPass(**survey.current), Backlog(**survey.backlog or {})
         if progress.after_failed_run is None:
             _add_tenants(progress, using)
-        if progress.after_failed_run is not None and _add_failed_runs(progress, using):
+        has_counted_due = progress.after_failed_run is not None and (
+            progress.after_failed_run > 0 or backlog.step(database_now(using), using)
+        )
+        if has_counted_due and _add_failed_runs(progress, using):
             rest = _REST_BETWEEN_PASSES
             changes = {"current": {}, "finished": asdict(progress), "finished_at": Now()}
         else:
             rest = max((time.monotonic() - started) * _REST_PER_SECOND, _SHORTEST_REST)
             changes = {"current": asdict(progress)}
-        surveys.update(next_step_at=Now() + timedelta(seconds=rest), **changes)
+        surveys.update(next_step_at=Now() + timedelta(seconds=rest), backlog=asdict(backlog), **changes)
     return rest
 
 

@@ -19,7 +19,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.policy.domain import Mode
-from tenantfair.policy.options import CONFIGURED, UNLIMITED
+from tenantfair.policy.options import CONFIGURED, quota_in_force
 from tenantfair.quantities import is_integer, shown
 from tenantfair.tenants import TenantKey, tenant_text, validate_scope
 
@@ -148,5 +148,5 @@ def _read(database: Database, scope_keys: list[str], count_limit: int | None = N
 def _decode(row: dict[str, Any]) -> Inspection:
     del row["initialized"]
     source: Literal["override", "default"] = "override" if row.pop("overridden") else "default"
-    quota = row.pop("max_backlog") or get_settings().default_max_backlog
-    return Inspection(source=source, max_backlog=None if quota == UNLIMITED else quota, **row)
+    quota = quota_in_force(row.pop("max_backlog"))
+    return Inspection(source=source, max_backlog=quota, **row)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from django.db.models import Q
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.conf import MAX_CAP
+from tenantfair.conf import MAX_CAP, get_settings
 from tenantfair.exceptions import InvalidCap, InvalidOption
 from tenantfair.models import Partition
 from tenantfair.quantities import MAX_BURST, is_integer, rate_columns, shown
@@ -182,3 +182,9 @@ def validate_cap(cap: int) -> None:
     """Raise `InvalidCap` unless `cap` is an integer in 1..2147483647."""
     if not is_integer(cap, 1, CAP.maximum):
         raise InvalidCap(f"a cap is an integer in 1..{CAP.maximum}, not {shown(cap)}")
+
+
+def quota_in_force(max_backlog: int | None) -> int | None:
+    """Return the quota of a tenant with this stored option, or None if it has none."""
+    quota = max_backlog or get_settings().default_max_backlog
+    return None if quota == UNLIMITED else quota

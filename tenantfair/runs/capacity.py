@@ -53,11 +53,6 @@ class Capacity:
             tuple(each._replace(borrowers=found.get(each.queues, frozenset())) for each in self.workers)
         )
 
-    def awaits_loan(self, queue: str | None, scope_key: str) -> bool:
-        """Return whether the tenant has its share, and workers with a reserve can lend it no more."""
-        is_borrower = any(scope_key in each.borrowers for each in self.serving(queue))
-        return is_borrower and self.cause(queue, scope_key) == "workers_full"
-
     def cause(self, queue: str | None, scope_key: str | None = None) -> WorkerCause:
         """Return why a due run of `queue` waits if no limit holds it back."""
         workers = self.serving(queue)

@@ -11,11 +11,17 @@ from datetime import datetime
 from typing import Final
 
 from django.db import DatabaseError
+from django.db.models import Q
+from django.db.models.lookups import Exact
 
 from tenantfair import metrics
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.models.batches import BATCHES_PER_COMMIT
 from tenantfair.runs.outcomes import EXPIRY_ERROR
+from tenantfair.runs.searching import ERROR_CLASS
+
+# A retry keeps the error but clears the expiry, so a run that is cancelled after it does not match.
+HAS_EXPIRED: Final = Q(Exact(ERROR_CLASS, EXPIRY_ERROR["exception_class_path"]), expires_at__isnull=False)
 
 _BATCH_RUNS: Final = 500
 _PAGE_TENANTS: Final = 256

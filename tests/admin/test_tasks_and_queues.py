@@ -11,12 +11,14 @@ from django.test.utils import CaptureQueriesContext
 from django.utils.html import strip_tags
 
 from tenantfair import policy
+from tenantfair.admin.runs import listing
 from tenantfair.db.plans import index_scans_only, without_sorts
 from tenantfair.models import AuditEntry, Run
-from tenantfair.monitoring import breakdown
+from tenantfair.monitoring import backlog, breakdown
 from tests.admin.test_every_page import PAGES, serve
-from tests.support.admin_pages import messages_of, most_rows_read, page_of, person, run_url
+from tests.support.admin_pages import messages_of, most_rows_read, page_of, person, run_url, runs_url
 from tests.support.factories import LONG_AGO, policy_in_force, run_in, worker_status
+from tests.support.monitoring.figures import take_a_pass
 
 pytestmark = pytest.mark.django_db
 
@@ -189,3 +191,45 @@ def test_a_queues_limit_is_set_shown_and_removed(admin_client):
 def test_a_limit_needs_the_right_to_change_the_policy():
     assert person(*VIEW).post(f"{QUEUES}?limit=llm", {"cap": "1"}).status_code == 403
     assert policy.get_default().queue_limits == {}
+
+
+@pytest.fixture
+def mail_behind_a_flood(monkeypatch):
+    for module, name in ((breakdown, "WINDOW"), (listing, "WINDOW"), (backlog, "RUNS_PER_STEP")):
+        monkeypatch.setattr(module, name, 10)
+    flood(19)
+    flood(3, task_path="shop.mail", queue_name="mail")
+
+
+@pytest.mark.parametrize("is_in_the_middle", [False, True])
+def test_a_flood_hides_no_task_with_due_runs(mail_behind_a_flood, admin_client, is_in_the_middle):
+    if is_in_the_middle:
+        flood(18)
+        assert take_a_pass() == 5
+
+    due = {name: row["due"] for name, row in table(admin_client.get(TASKS)).items()}
+
+    assert due == (
+        {"a.b": "~37", "shop.mail": "~3"} if is_in_the_middle else {"a.b": "10+", "shop.mail": "3+"}
+    )
+    for query in ("?state=due&queue=mail", "?state=due&task=shop.mail"):
+        assert admin_client.get(runs_url(query)).context["cl"].result_count == 3
+
+
+def test_limited_staff_learn_no_task_from_the_survey(mail_behind_a_flood, settings):
+    serve(settings, PAGES, ["run", "partition"])
+    flood(1, tenant_id="rival", task_path="secret")
+    take_a_pass()
+    client = person(*VIEW)
+
+    assert "secret" not in client.get(TASKS).text
+    assert client.get(runs_url("?state=due&task=secret")).context["cl"].result_count == 0
+
+
+def test_a_flood_hides_no_task_with_failed_runs(monkeypatch, admin_client):
+    monkeypatch.setattr(breakdown, "WINDOW", 10)
+    for _ in range(2):
+        ended("failed", 1, task="shop.nightly")
+    flood(12, wake_at=None, status="failed", finished_at=Now())
+
+    assert table(admin_client.get(TASKS, {"q": "nightly"}))["shop.nightly"]["failed"] == "2"

@@ -1,7 +1,6 @@
 """Prometheus's own tool accepts the metrics, the dashboard's queries and the rules, and each alert fires."""
 
 import shutil
-import subprocess
 
 import pytest
 import yaml
@@ -11,7 +10,7 @@ from tenantfair.metrics.exposition import LocalCollector, registry_of
 from tenantfair.monitoring.findings import PROBLEM_KINDS, WARNING_KINDS
 from tenantfair.monitoring.prometheus import DomainCollector
 from tests.support.factories import policy_in_force
-from tests.support.monitoring.alerting import RULES, RULES_FILE, TARGETS
+from tests.support.monitoring.alerting import RULES, RULES_FILE, TARGETS, promtool
 
 pytestmark = [
     pytest.mark.slow,
@@ -54,28 +53,28 @@ INCIDENTS = {
     "TenantfairRunsFailing": found("runs_failing"),
     "TenantfairRetryLoop": found("retry_loop"),
     "TenantfairRunsAbandoned": found("task_not_runnable"),
+    "TenantfairTenantFailing": {'warning{kind="runs_failing"}': "1+0"},
+    "TenantfairRunsExpired": found("runs_expired"),
+    "TenantfairQuotaFull": found("quota_full"),
+    "TenantfairBatchOld": found("old_batch"),
+    "TenantfairLongPause": found("tenants_paused"),
     "TenantfairClaimsRefused": {'claim_calls_total{result="error"}': "0+60"},
     "TenantfairLeasesLost": {"fences_lost_total": "0+1"},
     "TenantfairWakeupsLost": {"lost_wakeups_total": "0+1"},
 }
 
 
-def promtool(*arguments, text=None):
-    done = subprocess.run(["promtool", *arguments], input=text, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
 def case(changes, alerts):
     """Return a test in which two processes report the series, and each of `alerts` fires once."""
-    series = []
+    series, minutes = [], 25 * 60 if "TenantfairLongPause" in alerts else MINUTES
     for selector, values in (HEALTHY | changes).items():
         name, _, label = selector.removesuffix("}").partition("{")
         for instance in "ab" if values else "":
             labels = f'instance="{instance}",database="default",{label}'
-            series.append({"series": f"tenantfair_{name}{{{labels}}}", "values": f"{values}x{MINUTES}"})
+            series.append({"series": f"tenantfair_{name}{{{labels}}}", "values": f"{values}x{minutes}"})
     firing = {
         "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
-        "eval_time": f"{MINUTES}m",
+        "eval_time": f"{minutes}m",
         "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts],
     }
     return {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}

@@ -15,13 +15,13 @@ from django.db import connection
 
 from example_project.devserver.database import with_database
 from tenantfair import doctor, leases, monitoring, policy, runs
+from tenantfair.core.reasons import Reason
 from tenantfair.models import Run
-from tenantfair.monitoring.findings.records import PROBLEM_KINDS, WARNING_KINDS
-from tenantfair.runs.explaining import Reason
+from tenantfair.monitoring.findings.records import KINDS
 from tenantfair.testing import drain
 from tests.support import tasks
 from tests.support.docs_pages import DOCS, ROOT, blocks, code, section, table
-from tests.support.factories import claim, policy_in_force, run_in, worker_status
+from tests.support.factories import claim, lease_of, policy_in_force, run_in, worker_status
 from tests.support.monitoring.alerting import RULES
 from tests.support.monitoring.figures import add_runs, ago
 from tests.support.worker_parts import until
@@ -31,13 +31,15 @@ pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 RUNBOOK = DOCS / "on-call/runbook.md"
 # Stands in for the page's `shop.tasks.send`.
 SEND = tasks.add.module_path
+# None marks an incident without a command. The tests of the findings stage those.
 INCIDENTS = {
     "Nothing starts": "test_nothing_starts",
+    "Tasks hang": "test_tasks_hang",
+    "The backlog keeps growing": None,
     "One tenant floods the queue": "test_one_tenant_floods",
     "A tenant or a run waits": "test_a_tenant_waits",
     "Failures rise after a deployment": "test_failures_rise",
     "Runs keep retrying": "test_runs_keep_retrying",
-    # It has no command. The tests in a browser stage it.
     "A periodic task fails": None,
     "Leases expire or runs are poisoned": "test_leases_expire",
 }
@@ -58,7 +60,12 @@ class Steps:
 
     def __init__(self, heading):
         text = section(RUNBOOK, heading)
-        lines = [line for block in blocks(RUNBOOK) if block.text in text for line in block.commands]
+        lines = [
+            line
+            for block in blocks(RUNBOOK)
+            if f"{block.text.rstrip()}\n```" in text
+            for line in block.commands
+        ]
         self.left = [shlex.split(line.replace("shop.tasks.send", SEND))[2:] for line in lines]
 
     def run(self, exit_code=0):
@@ -104,7 +111,7 @@ def test_every_incident_and_alert_of_the_page_exists():
 def test_every_problem_and_warning_is_listed():
     shown = [kind for row in table(RUNBOOK, "Problems") for kind in code(row[0])]
 
-    assert shown == [*PROBLEM_KINDS, *WARNING_KINDS]
+    assert shown == list(KINDS)
 
 
 def test_every_reason_to_wait_is_listed():
@@ -129,6 +136,18 @@ def test_nothing_starts(steps):
     with steps.start():
         until(lambda: states() == ["completed"] * 3, "the runs complete")
         until(lambda: manage("tenantfair_health")[0] == 0, "the domain is healthy")
+
+
+def test_tasks_hang(steps):
+    worker_status(busy=4)
+    add_runs("acme", 4, "claimed", claimed_at=ago(-600), last_attempted_at=ago(600))
+    add_runs("globex", wake_at=ago(300))
+
+    assert re.search(r"Threads held by: .?acme", steps.run(exit_code=1))
+    steps.run()
+    runs.finish([runs.Released(lease_of(run), started=True) for run in Run.objects.filter(tenant_id="acme")])
+
+    assert [lease.tenant_id for lease in claim(4).leases] == ["globex"]
 
 
 def test_one_tenant_floods(steps):
@@ -206,13 +225,13 @@ def test_failures_rise(steps, monkeypatch):
 
 def test_runs_keep_retrying(steps):
     worker_status()
-    add_runs("acme", 2, "scheduled", task_path=SEND, failures=9)
+    add_runs(["acme", "globex"], 5, "scheduled", task_path=SEND, failures=9)
     add_runs("acme", 1, "scheduled", task_path=SEND)
 
-    assert f"retry_loop: Runs that fail again and again: 2. Most often {SEND}." in steps.run(exit_code=1)
+    assert f"retry_loop: Runs that fail again and again: 10. Most often {SEND}." in steps.run(exit_code=1)
     steps.run()
 
-    assert states() == ["cancelled", "cancelled", "scheduled"]
+    assert states() == ["cancelled"] * 10 + ["scheduled"]
     assert manage("tenantfair_health")[0] == 0
 
 

@@ -103,7 +103,7 @@ def test_json_has_the_numbers(stalled):
 def test_a_probe_can_leave_out_the_problems_of_tasks(arguments, error):
     report_worker()
     add_runs("acme", 1, "poisoned")
-    add_runs("acme", 1, "scheduled", failures=9)
+    add_runs(["acme", "globex"], 5, "scheduled", failures=9)
 
     code, out, said = health(*arguments)
 

@@ -13,7 +13,7 @@ from tenantfair.worker import Worker
 from tenantfair.worker.services import maintenance
 from tests.support.db.rows import connect
 from tests.support.factories import claim, policy_in_force
-from tests.support.monitoring.figures import add_runs, ago, waits_by_cause
+from tests.support.monitoring.figures import add_runs, ago, take_a_pass, waits_by_cause
 from tests.support.monitoring.worker_rows import report_worker
 from tests.support.worker_parts import running, until, worker_context
 
@@ -32,16 +32,6 @@ def small_bounds(monkeypatch, db):
 
 def names(prefix, number=20):
     return [f"{prefix}-{n}" for n in range(number)]
-
-
-def take_a_pass():
-    """Take the steps of one pass without the rests, and return their number."""
-    for steps in range(1, 50):
-        Survey.objects.update(next_step_at=Now())
-        survey.step("default")
-        if not Survey.objects.get().current:
-            return steps
-    raise AssertionError("the pass does not end")
 
 
 def capped_flood():
@@ -186,3 +176,16 @@ def test_a_role_without_the_rights_skips_the_survey_and_says_so(monkeypatch, cap
     [record] = caplog.records
     assert record.event == "survey_not_granted"
     assert "ON tenantfair_survey TO tests_no_survey" in record.getMessage()
+
+
+def test_a_pass_finds_a_full_quota_among_many_tenants(monkeypatch):
+    monkeypatch.setattr(survey, "LEADERS", 3)
+    add_runs(names("early"), wake_at=ago(120))
+    add_runs("full", 9, "scheduled")
+    add_runs(names("late"))
+    policy.configure("full", max_backlog=10)
+    assert not monitoring.warnings(kinds=["quota_full"])
+
+    take_a_pass()
+
+    assert [each.scope_key for each in monitoring.warnings(kinds=["quota_full"])] == ["full"]

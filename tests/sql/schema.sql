@@ -429,6 +429,7 @@ CREATE TABLE tenantfair_survey (
     finished jsonb NOT NULL,
     finished_at timestamp with time zone,
     gauges jsonb,
+    backlog jsonb,
     CONSTRAINT tenantfair_survey_pkey PRIMARY KEY (id)
 );
 

@@ -14,7 +14,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.counts import number
+from tenantfair.admin.base.counts import number, surveyed_due
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import link
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, batched_path, require_tables
@@ -85,7 +85,11 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
 
     def _read(self, access: Access) -> Breakdown:
         if not access.is_limited:
-            return breakdown.read(self.column, access.unhidden_runs)
+            figures = breakdown.read(self.column, access.unhidden_runs)
+            if figures.cut_short:
+                surveyed = surveyed_due(self.column, access.using)
+                breakdown.add_hidden(figures, self.column, surveyed, using=access.using)
+            return figures
         keys = list(access.unhidden_tenants.order_by("pk").values_list("pk", flat=True)[: LIVE_TENANTS + 1])
         figures = breakdown.read(self.column, access.unhidden_runs, keys)
         if len(keys) > LIVE_TENANTS:
@@ -143,4 +147,8 @@ def notes(figures: Breakdown, found: int = 0) -> list[str]:
         texts.append(_("%(listed)d of %(found)s are listed.") % {"listed": LISTED, "found": number(found)})
     if figures.cut_short & {"due", "scheduled", "running"}:
         texts.append(_("A number with + is a lower bound: there are more runs than this page reads."))
+    if any(count.kind == "surveyed" for count in figures.beyond.values()):
+        texts.append(_("A number with ~ is from the workers' last count."))
+    if any(word == "failed" for _name, word in figures.beyond):
+        texts.append(_("A task without recent outcomes shows its earlier failed runs."))
     return texts

@@ -11,7 +11,8 @@ from django.db.models import QuerySet
 from django.utils.formats import number_format
 
 from tenantfair.db import Database
-from tenantfair.monitoring import Count
+from tenantfair.monitoring import Count, Figures
+from tenantfair.monitoring.backlog import Column, DueRuns, read_backlog
 
 # How many rows the pages of one list reach. It bounds both the count and the offset of the last page.
 DEPTH: Final = 2_000
@@ -89,3 +90,9 @@ class BoundedPaginator(Paginator):  # type: ignore[type-arg]  # not subscriptabl
         start = (number - 1) * self.per_page
         rows = self.object_list[start : min(start + self.per_page, DEPTH)]
         return self._get_page(rows, number, self)  # type: ignore[attr-defined]  # Django's documented hook
+
+
+def surveyed_due(by: Column, using: str) -> dict[str, DueRuns]:
+    """Return the workers' last count of the due runs by task or queue, if the role may read it."""
+    figures = Figures(using)
+    return read_backlog(using).groups(by, figures.now) if "tenantfair_survey" in figures.readable else {}

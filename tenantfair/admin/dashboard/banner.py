@@ -15,19 +15,18 @@ from django.utils import timezone
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from tenantfair import monitoring
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import duration, scope_label
 from tenantfair.admin.base.pauses import all_paused, origin_text, with_end
 from tenantfair.core.display import printable, quoted
-from tenantfair.models import Lease, Partition, PeriodicTask, Policy, Queue, Run, Task, WorkerStatus
-from tenantfair.monitoring import Figures, Problem
-from tenantfair.monitoring.findings.records import RECENT_MINUTES, WARNING_KINDS, Kind
+from tenantfair.models import Batch, Lease, Partition, PeriodicTask, Policy, Queue, Run, Task, WorkerStatus
+from tenantfair.monitoring import Figures, Problem, findings
+from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind
 
 
 class Alert(NamedTuple):
-    """One line of the banner. An error needs action; a warning is a state that may be intended."""
+    """One line of the banner. An error means that the service fails; with a warning it still works."""
 
     kind: str
     level: Literal["error", "warning"]
@@ -43,8 +42,7 @@ class Alert(NamedTuple):
 
 def alerts(figures: Figures, links: Links) -> list[Alert]:
     """Return an alert for each problem and then for each warning."""
-    findings = (*monitoring.problems(figures=figures), *monitoring.warnings(figures=figures))
-    found = {each.kind: each for each in findings}
+    found = {each.kind: each for each in findings.find(figures)}
     # Two findings of one incident share a line.
     if "no_worker" in found:
         found.pop("stalled", None)
@@ -56,7 +54,7 @@ def alerts(figures: Figures, links: Links) -> list[Alert]:
 
 
 def _alert(problem: Problem, headline: str, detail: str, remedy: str, url: str, cause: str = "") -> Alert:
-    level: Literal["error", "warning"] = "warning" if problem.kind in WARNING_KINDS else "error"
+    level: Literal["error", "warning"] = "warning" if problem.is_warning else "error"
     return Alert(problem.kind, level, headline, detail, remedy, url, cause)
 
 
@@ -66,6 +64,20 @@ def _count(problem: Problem) -> str:
 
 def _span(problem: Problem) -> str:
     return duration(problem.wait.wait if problem.wait else timedelta(seconds=problem.value))
+
+
+def _tenant(scope_key: str | None, links: Links) -> str:
+    """Return the name of a tenant, for a user who may view tenants."""
+    return scope_label(scope_key) if scope_key and links.access.may_view(Partition) else ""
+
+
+def _with_tenant(detail: str, problem: Problem, links: Links) -> str:
+    name = _tenant(problem.scope_key, links)
+    return " ".join([_("Tenant: %s.") % name, detail]).rstrip() if name else detail
+
+
+def _growth(problem: Problem) -> str:
+    return _("The backlog grows by %s runs a minute.") % number(round(problem.growth))
 
 
 # Workers
@@ -96,12 +108,28 @@ def _stalled(problem: Problem, links: Links) -> Alert:
         else _("A tenant has not been served for %s despite free threads. Run “manage.py tenantfair_doctor”.")
     )
     detail = text % duration(timedelta(seconds=problem.value))
-    return _of_workers(problem, links, _("Work is stalled."), detail)
+    return _of_threads(problem, links, _("Work is stalled."), detail)
 
 
 def _workers_behind(problem: Problem, links: Links) -> Alert:
-    detail = _("A run has waited for a thread for %s. Add workers or threads.") % _span(problem)
-    return _of_workers(problem, links, _("The workers are behind."), detail)
+    headline = _growth(problem) if problem.growth else _("The workers are behind.")
+    detail = _("A run has waited for a thread for %s.") % _span(problem)
+    return _of_threads(problem, links, headline, detail, _("Add workers or threads."))
+
+
+def _of_threads(problem: Problem, links: Links, headline: str, detail: str, advice: str = "") -> Alert:
+    """Return an alert about a wait. Long runs would fill new workers too, so they get other advice."""
+    if not problem.task_path:
+        return _of_workers(problem, links, headline, f"{detail} {advice}".rstrip())
+    if name := _tenant(problem.held_by, links):
+        text = _(
+            "Long runs of the tenant %s hold the threads. If they hang, pause it and restart the workers."
+        )
+        advice, remedy, url = text % name, _("Open the tenant"), links.tenant_page(problem.held_by or "")
+    else:
+        advice = _("Long runs hold the threads. If they hang, pause their task and restart the workers.")
+        remedy, url = _("Open the task"), links.page(Task, query=urlencode({"task": problem.task_path}))
+    return _alert(problem, headline, f"{detail} {advice}", remedy, url, _cause(problem, links))
 
 
 def _listener_down(problem: Problem, links: Links) -> Alert:
@@ -151,17 +179,19 @@ def _failures_rising(problem: Problem, links: Links) -> Alert:
 def _runs_failing(problem: Problem, links: Links) -> Alert:
     span = duration(timezone.now() - problem.since if problem.since else None)
     detail = _("%(runs)s runs failed in the last %(span)s.") % {"runs": _count(problem), "span": span}
-    return _of_failures(problem, links, _("Runs keep failing."), detail)
+    name = _tenant(problem.scope_key, links)
+    headline = _("Runs of the tenant %s keep failing.") % name if name else _("Runs keep failing.")
+    return _of_failures(problem, links, headline, detail)
 
 
 def _of_failures(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
-    url = links.runs(state="failed", period=problem.since and (problem.since, None))
+    url = links.runs(state="failed", tenant=problem.scope_key, period=problem.since and (problem.since, None))
     return _alert(problem, headline, detail, _("Show failed runs"), url, _cause(problem, links))
 
 
 def _runs_poisoned(problem: Problem, links: Links) -> Alert:
     headline = ngettext("%s run is poisoned.", "%s runs are poisoned.", int(problem.value)) % _count(problem)
-    detail = _("Its task may kill its process. Mend the task, then retry or cancel.")
+    detail = _with_tenant(_("Its task may kill its process. Fix it, then retry or cancel."), problem, links)
     url = links.runs(state="poisoned")
     return _alert(problem, headline, detail, _("Show poisoned runs"), url, _cause(problem, links))
 
@@ -190,23 +220,51 @@ def _of_retries(problem: Problem, links: Links, headline: str, detail: str) -> A
     # With the tenant, the list finds them behind the backlogs of others.
     url = links.runs(state="retrying", task=problem.task_path, tenant=problem.scope_key)
     cause = _cause(problem, links)
-    return _alert(problem, headline, detail % _count(problem), _("Show retrying runs"), url, cause)
+    detail = _with_tenant(detail % _count(problem), problem, links)
+    return _alert(problem, headline, detail, _("Show retrying runs"), url, cause)
 
 
 def _slow_run(problem: Problem, links: Links) -> Alert:
     headline = _("A run has been running for %s.") % _span(problem)
-    detail = _("If it is stuck, cancel it and give its task a time limit.")
+    detail = _with_tenant(_("If it is stuck, cancel it and give its task a time limit."), problem, links)
     url = links.page(Run, "change", problem.pk)
     return _alert(problem, headline, detail, _("Open the run"), url, _cause(problem, links))
 
 
 def _long_at_cap(problem: Problem, links: Links) -> Alert:
-    headline, url = _("A tenant is at its cap."), ""
+    headline, url = _("A tenant is at its limit."), ""
     if problem.wait and links.access.may_view(Partition):
-        headline = _("The tenant %s is at its cap.") % scope_label(problem.wait.scope_key)
-        url = links.tenant_page(problem.wait.scope_key)
+        is_cap = problem.wait.cause == "at_cap"
+        text = _("The tenant %s is at its cap.") if is_cap else _("The tenant %s is at its rate limit.")
+        headline, url = text % scope_label(problem.wait.scope_key), links.tenant_page(problem.wait.scope_key)
     detail = _("A run has waited for %s, while threads are free.") % _span(problem)
+    detail += f" {_growth(problem)}" if problem.growth else ""
     return _alert(problem, headline, detail, _("Open the tenant"), url)
+
+
+def _runs_expired(problem: Problem, links: Links) -> Alert:
+    text = ngettext(
+        "%s run expired in the last hour.", "%s runs expired in the last hour.", int(problem.value)
+    )
+    detail = _with_tenant(_("A run that does not start in time is cancelled."), problem, links)
+    url = links.runs(state="cancelled", error=problem.error, tenant=problem.scope_key)
+    cause = _cause(replace(problem, error=""), links)
+    return _alert(problem, text % _count(problem), detail, _("Show expired runs"), url, cause)
+
+
+def _quota_full(problem: Problem, links: Links) -> Alert:
+    is_full = problem.value >= problem.threshold
+    headline = _("A backlog quota is full.") if is_full else _("A backlog quota is nearly full.")
+    detail = _("Unfinished runs: %(runs)s of %(quota)s. Beyond that, enqueues are refused.")
+    detail %= {"runs": _count(problem), "quota": number(int(problem.threshold))}
+    url = links.tenant_page(problem.scope_key or "")
+    return _alert(problem, headline, _with_tenant(detail, problem, links), _("Open the tenant"), url)
+
+
+def _old_batch(problem: Problem, links: Links) -> Alert:
+    headline = _("A batch has been open for %s.") % _span(problem)
+    detail = _with_tenant(_("The batch's page says what it waits for."), problem, links)
+    return _alert(problem, headline, detail, _("Open the batch"), links.page(Batch, "change", problem.name))
 
 
 # Periodic tasks
@@ -218,7 +276,7 @@ def _schedule_not_firing(problem: Problem, links: Links) -> Alert:
 
 
 def _schedule_failing(problem: Problem, links: Links) -> Alert:
-    detail = _("Mend its task, then run it now.")
+    detail = _("Fix its task, then run it now.")
     return _of_schedule(problem, links, _("The runs of a periodic task all fail."), detail)
 
 
@@ -238,6 +296,7 @@ def _of_schedule(problem: Problem, links: Links, headline: str, detail: str) -> 
     if page and (
         problem.pk is None or page.get_queryset(links.access.request).filter(pk=problem.pk).exists()
     ):
+        detail = _with_tenant(detail, problem, links) if problem.is_warning else detail
         cause = printable(f"{problem.name}: {problem.error.removeprefix('builtins.') or problem.task_path}")
         url = links.page(PeriodicTask, "change", problem.pk) if problem.pk else links.page(PeriodicTask)
         if problem.pk and problem.kind == "schedule_failing":
@@ -310,6 +369,9 @@ _WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
     "slow_run": _slow_run,
     "workers_behind": _workers_behind,
     "long_at_cap": _long_at_cap,
+    "runs_expired": _runs_expired,
+    "quota_full": _quota_full,
+    "old_batch": _old_batch,
     "connections_scarce": _connections_scarce,
     "listener_down": _listener_down,
     "workers_retiring": _workers_retiring,

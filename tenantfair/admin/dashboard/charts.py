@@ -1,4 +1,4 @@
-"""The charts of starts, failures and waits, laid out for `chart.html` to draw as SVG.
+"""The charts of starts and arrivals, failures and waits, laid out for `chart.html` to draw as SVG.
 
 Horizontal positions are percentages and vertical ones pixels, so a chart fills any width while its labels
 keep their size. Both are strings, because a template would localize a number.
@@ -19,6 +19,7 @@ from django.utils.translation import gettext as _
 from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import link
+from tenantfair.monitoring import Figures
 from tenantfair.monitoring.activity import BUCKETS, Period, Point, corrected_series
 
 HEIGHT: Final = 110
@@ -75,34 +76,54 @@ class Chart(NamedTuple):
     plot: Plot
 
 
-def activity(period: Period, links: Links, *, using: str) -> dict[str, Any]:
+def activity(figures: Figures, links: Links, period: Period) -> dict[str, Any]:
     """Return the three charts of a period, and the same numbers as table rows, the newest first."""
-    points = corrected_series(period, using=using)
+    points = corrected_series(period, using=figures.using)
     width = timedelta(seconds=BUCKETS[period][0])
+    arrivals = [figures.trend.arrivals(point.start, width.seconds, point.starts) for point in points]
     rows = [
         (
             _clock_time(point.start),
+            _known(arrived),
             number(point.starts),
             link(
                 number(point.failed),
                 links.runs(state="failed", period=(point.start, point.start + width)) if point.failed else "",
             ),
             number(point.retried),
-            _seconds(point.mean_wait),
-            _seconds(point.max_wait),
+            in_one_unit(point.mean_wait),
+            in_one_unit(point.max_wait),
         )
-        for point in reversed(points)
+        for point, arrived in zip(reversed(points), reversed(arrivals), strict=True)
     ]
-    charts = [chart(points, period, links) for chart in (_starts, _failures, _waits)]
+    charts = [
+        _starts(points, arrivals, period, links),
+        _failures(points, period, links),
+        _waits(points, period, links),
+    ]
     return {"charts": charts, "rows": rows}
 
 
-def _starts(points: list[Point], period: Period, links: Links) -> Chart:
-    starts = [point.starts for point in points]
-    minutes = BUCKETS[period][0] * len(points) / 60
-    note = _("%s a minute on average") % _rounded(sum(starts) / minutes)
-    url = links.runs(period=period)
-    return Chart("starts", _("Starts"), number(sum(starts)), url, note, _counts(points, starts, period))
+def _starts(points: list[Point], arrivals: list[int | None], period: Period, links: Links) -> Chart:
+    text = _("%(time)s: %(starts)s started, %(arrivals)s arrived")
+    columns = []
+    for point, arrived in zip(points, arrivals, strict=True):
+        facts = {
+            "time": _clock_time(point.start),
+            "starts": number(point.starts),
+            "arrivals": _known(arrived),
+        }
+        columns.append(Column(point.start, point.starts, text % facts, peak=arrived or 0))
+    # The last point is still filling, so the one before it gives the rate.
+    note = (
+        _("last minute: %(starts)s started") if period == "hour" else _("last half hour: %(starts)s started")
+    )
+    note %= {"starts": number(points[-2].starts)}
+    if arrivals[-2] is not None:
+        note = ", ".join([note, _("%s arrived") % number(arrivals[-2])])
+    drawn = _plot(columns, step_for=_count_step, label=_short, period=period)
+    total = number(sum(point.starts for point in points))
+    return Chart("starts", _("Starts"), total, links.runs(period=period), note, drawn)
 
 
 def _failures(points: list[Point], period: Period, links: Links) -> Chart:
@@ -111,8 +132,8 @@ def _failures(points: list[Point], period: Period, links: Links) -> Chart:
     percent = number_format(100 * failed / (finished or 1), 2)
     note = _("%s %% of finished runs") % percent
     if retried:
-        note = _("%(runs)s for good (%(percent)s %%)") % {"runs": number(failed), "percent": percent}
-    text = _("%(time)s: %(failed)s for good, %(retried)s retried")
+        note = _("%(runs)s permanent (%(percent)s %%)") % {"runs": number(failed), "percent": percent}
+    text = _("%(time)s: %(failed)s permanent, %(retried)s retried")
     columns = [
         Column(
             point.start,
@@ -146,24 +167,22 @@ def _waits(points: list[Point], period: Period, links: Links) -> Chart:
             text
             % {
                 "time": _clock_time(point.start),
-                "mean": _seconds(point.mean_wait),
-                "longest": _seconds(point.max_wait),
+                "mean": in_one_unit(point.mean_wait),
+                "longest": in_one_unit(point.max_wait),
             },
             peak=point.max_wait or 0,
         )
         for point in points
     ]
-    drawn = _plot(columns, step_for=_time_step, label=_seconds, period=period)
-    note = _("on average, at most %s") % _seconds(longest) if starts else _("no run started")
-    return Chart("waits", _("Waits"), _seconds(mean), links.tenants_by("oldest_wait"), note, drawn)
+    drawn = _plot(columns, step_for=_time_step, label=in_one_unit, period=period)
+    note = _("on average, at most %s") % in_one_unit(longest) if starts else _("no run started")
+    return Chart(
+        "waits", _("Waits of started runs"), in_one_unit(mean), links.tenants_by("oldest_wait"), note, drawn
+    )
 
 
-def _counts(points: list[Point], values: list[int], period: Period) -> Plot:
-    columns = [
-        Column(point.start, value, f"{_clock_time(point.start)}: {number(value)}")
-        for point, value in zip(points, values, strict=True)
-    ]
-    return _plot(columns, step_for=_count_step, label=_short, period=period)
+def _known(count: int | None) -> str:
+    return "-" if count is None else number(count)
 
 
 def _short(count: float) -> str:
@@ -173,7 +192,7 @@ def _short(count: float) -> str:
     return f"{count / 1_000:.0f}k" if count >= 10_000 else number(int(count))
 
 
-def _seconds(seconds: float | None) -> str:
+def in_one_unit(seconds: float | None) -> str:
     """Return a wait in one unit. Unlike `duration()`, it also shows fractions of a second."""
     if seconds is None:
         return "-"

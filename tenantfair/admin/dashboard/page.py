@@ -136,7 +136,7 @@ def _monitored_parts(figures: Figures, links: Links, period: Period) -> Parts:
     access = links.access
     parts = alerts_and_tiles(figures, links)
     if not access.is_limited:
-        parts["activity"] = charts.activity(period, links, using=access.using)
+        parts["activity"] = charts.activity(figures, links, period)
     if has_tenants() and access.may_view(Partition):
         parts |= {
             "waits": tables.waits(figures, links),

@@ -14,7 +14,7 @@ from tenantfair.admin.base.databases import current_alias, on_others, with_datab
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import Tile, duration, link
 from tenantfair.admin.base.tenancy import has_tenants
-from tenantfair.admin.dashboard import banner
+from tenantfair.admin.dashboard import banner, charts
 from tenantfair.admin.dashboard.banner import Alert
 from tenantfair.admin.runs.listing import count_failures
 from tenantfair.conf import get_settings
@@ -112,7 +112,13 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
     longest = max((wait.wait for wait in figures.waits()), default=None)
     later = link(_("%s scheduled") % number(scheduled), links.runs(state="scheduled"))
     waited = link(_("longest for %s") % duration(longest), links.tenants_by("oldest_wait"))
-    waits = [text for text, applies in ((waited, due and longest is not None), (later, scheduled)) if applies]
+    waits: list[str] = [
+        text for text, applies in ((waited, due and longest is not None), (later, scheduled)) if applies
+    ]
+    if growth := figures.trend.growth:
+        waits.insert(0, _("grows by %s a minute") % number(round(growth)))
+    elif due and (left := figures.trend.time_to_drain):
+        waits.insert(0, _("drains in about %s") % charts.in_one_unit(left.total_seconds()))
     tiles = [
         Tile(
             _("tenants"),

@@ -19,7 +19,7 @@ from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair.admin.base import counts
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.counts import count_up_to
+from tenantfair.admin.base.counts import count_up_to, surveyed_due
 from tenantfair.admin.base.databases import DatabaseChangeList, current_alias
 from tenantfair.admin.runs.actions import bulk_tools
 from tenantfair.admin.runs.filters import (
@@ -131,7 +131,11 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
         return _scan(queryset, [running], filters, order, _("The longest running first."))
     if state in {DUE, RETRYING}:
         due = [_source(queryset, name, filters) for name in filters.states]
-        return _scan(queryset, due, filters, F("wake_at").asc(), _NEXT_FIRST)
+        found = _scan(queryset, due, filters, F("wake_at").asc(), _NEXT_FIRST)
+        if state == DUE and found.is_partial and (filters.task or filters.queue):
+            due += _behind_flood(queryset, filters)
+            found = _scan(queryset, due, filters, F("wake_at").asc(), _NEXT_FIRST)
+        return found
     if state == UNSUCCESSFUL or (state in {"failed", "poisoned"} and _needs_failure_index(filters)):
         failed = _failures(queryset, filters)
         note = _("The latest failure first.")
@@ -149,6 +153,17 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     if state in {"queued", "scheduled", "ready"}:
         return _scan(queryset, [rows], filters, F("wake_at").asc(), _NEXT_FIRST)
     return _scan(queryset, [rows], filters, F("id").desc())
+
+
+def _behind_flood(queryset: QuerySet[Run], filters: RunFilters) -> list[QuerySet[Run]]:
+    """Return the due runs from the first that workers have found of the task or queue, or else the newest."""
+    due = _source(queryset, "queued", filters)
+    groups = surveyed_due("task_path" if filters.task else "queue_name", queryset.db)
+    names = task_paths(filters.task) if filters.task else [filters.queue]
+    if first := next((groups[name] for name in names if name in groups), None):
+        at = first.first_due_at
+        return [due.filter(wake_at=at, pk__gte=first.first_id), due.filter(wake_at__gt=at)]
+    return [due.reverse()]
 
 
 def _of_batch(queryset: QuerySet[Run], filters: RunFilters) -> Selection | None:

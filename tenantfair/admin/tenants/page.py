@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from django.contrib import admin
 from django.contrib.admin.utils import unquote
 from django.contrib.admin.views.main import SEARCH_VAR
 from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
-from django.forms import ModelForm
+from django.forms import HiddenInput, ModelForm
 from django.http import HttpRequest, HttpResponse
 from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
@@ -53,6 +53,9 @@ from tenantfair.admin.tenants.summary import group_links, sees_group, summary
 from tenantfair.models import Partition
 from tenantfair.policy.options import SCHEDULING
 from tenantfair.policy.similar import similar_tenants
+
+# The fields that are hidden beside the button of each action. Only the form changes the end of a pause.
+_REPLACED_BY_BUTTON: Final = {"pause_scopes": ("paused", "pause_for"), "resume_scopes": ("paused",)}
 
 
 class _NamedScope:
@@ -177,6 +180,9 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             context |= group_links(self, request, obj)
             context["summary"] = summary(access, obj)
             context["pause_action"] = self._pause_action(request, obj)
+            for name in _REPLACED_BY_BUTTON.get(context["pause_action"], ()):
+                if not context.get("is_popup") and (field := context["adminform"].form.fields.get(name)):
+                    field.widget = HiddenInput()
             context["longest_reason"] = LONGEST_REASON
             context["removal_url"] = removal_url(self, request, obj.scope_key)
             context["history"] = tenant_history(access, obj.scope_key)

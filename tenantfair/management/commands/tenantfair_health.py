@@ -19,13 +19,11 @@ from tenantfair.db.dedicated import reading_within
 from tenantfair.management.base import Answer, DomainCommand, add_common_arguments, exit_codes, row_limit
 from tenantfair.management.output import as_table, json_value
 from tenantfair.management.values import duration
-from tenantfair.monitoring import Count, Problem, Thresholds, Totals, Wait
-from tenantfair.monitoring.findings.records import DURATIONS, PROBLEM_KINDS, RECENT_MINUTES, WARNING_KINDS
+from tenantfair.monitoring import Count, Problem, Thresholds, Totals, Wait, findings
+from tenantfair.monitoring.findings.records import DURATIONS, KINDS, RECENT_MINUTES
 from tenantfair.quantities import DAY, HOUR
 
 _seconds: Final = duration(0, 365 * DAY)
-
-_KINDS: Final = PROBLEM_KINDS + WARNING_KINDS
 
 # By field of `Thresholds`.
 _HELP: Final = {
@@ -38,6 +36,7 @@ _HELP: Final = {
     "max_failure_rise": "by what factor the failed part of the finished runs may rise",
     "max_failure_percent": "how many of 100 finished runs may fail",
     "max_run_time": "how long an attempt may run without a warning",
+    "max_batch_age": "how long a batch may be open without a warning",
 }
 
 
@@ -81,7 +80,7 @@ class Command(DomainCommand):
         with exit_codes():
             thresholds = Thresholds(**{name: _threshold(name, options[name]) for name in _HELP})
         only, ignored = (_given_kinds(options[name]) for name in ("only", "ignore"))
-        kinds = [kind for kind in only or _KINDS if kind not in ignored]
+        kinds = [kind for kind in only or KINDS if kind not in ignored]
         self.on_each(options, partial(_probe, thresholds, kinds, options))
 
 
@@ -90,8 +89,9 @@ def _probe(thresholds: Thresholds, kinds: list[str], options: dict[str, Any], al
     with reading_within(options["timeout"], alias):
         schema.verify(alias)
         figures = monitoring.read(using=alias)
-        problems = monitoring.problems(thresholds=thresholds, figures=figures, kinds=kinds)
-        warnings = monitoring.warnings(thresholds=thresholds, figures=figures, kinds=kinds)
+        everything = findings.find(figures, thresholds, kinds)
+        problems = [each for each in everything if not each.is_warning]
+        warnings = [each for each in everything if each.is_warning]
         totals = [*_items(figures.totals), ("retrying", figures.retries.count)]
         waits = list(figures.worst_waits().values())
     show_tenants = options["show_tenants"]
@@ -115,8 +115,8 @@ def _threshold(name: str, value: Any) -> Any:
 
 def _kinds(text: str) -> list[str]:
     kinds = [kind.strip() for kind in text.split(",")]
-    if unknown := [kind for kind in kinds if kind not in _KINDS]:
-        raise ArgumentTypeError(f"{unknown[0]!r} is not one of {', '.join(_KINDS)}")
+    if unknown := [kind for kind in kinds if kind not in KINDS]:
+        raise ArgumentTypeError(f"{unknown[0]!r} is not one of {', '.join(KINDS)}")
     return kinds
 
 
@@ -156,7 +156,7 @@ def _problem_as_json(problem: Problem, show_tenants: bool) -> dict[str, object]:
         "wait": problem.wait and _wait_as_json(problem.wait, show_tenants),
         "task": problem.task_path or None,
         "error": problem.error or None,
-        **({"scope_key": _tenant_of(problem)} if show_tenants else {}),
+        **({"scope_key": _tenant_of(problem), "held_by": problem.held_by} if show_tenants else {}),
     }
 
 
@@ -167,6 +167,8 @@ def _tenant_of(problem: Problem) -> str | None:
 def _line(problem: Problem, show_tenants: bool) -> str:
     tenant = _tenant_of(problem) if show_tenants else None
     suffix = "" if tenant is None else f" Tenant: {scope_label(tenant)}"
+    if show_tenants and problem.held_by is not None:
+        suffix += f". Threads held by: {scope_label(problem.held_by)}"
     return printable(f"{problem.kind}: {problem.message}{suffix}")
 
 

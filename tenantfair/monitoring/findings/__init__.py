@@ -12,11 +12,18 @@ from typing import Final
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption
 from tenantfair.monitoring.figures import Figures, read
-from tenantfair.monitoring.findings import connections, failures, pauses, schedules, slow, workers
-from tenantfair.monitoring.findings.records import PROBLEM_KINDS, WARNING_KINDS, Kind, Problem, Thresholds
+from tenantfair.monitoring.findings import connections, dropped, failures, pauses, schedules, slow, workers
+from tenantfair.monitoring.findings.records import (
+    KINDS,
+    PROBLEM_KINDS,
+    WARNING_KINDS,
+    Kind,
+    Problem,
+    Thresholds,
+)
 from tenantfair.quantities import shown
 
-__all__ = ["PROBLEM_KINDS", "WARNING_KINDS", "Problem", "Thresholds", "problems", "warnings"]
+__all__ = ["KINDS", "PROBLEM_KINDS", "WARNING_KINDS", "Problem", "Thresholds", "find", "problems", "warnings"]
 
 # Each rule, with the kinds that it finds.
 _RULES: Final[Mapping[Callable[[Figures, Thresholds], Iterator[Problem]], set[Kind]]] = {
@@ -38,6 +45,9 @@ _RULES: Final[Mapping[Callable[[Figures, Thresholds], Iterator[Problem]], set[Ki
     pauses.of_tenants: {"tenants_paused"},
     slow.runs: {"slow_run"},
     slow.starts: {"workers_behind", "long_at_cap"},
+    slow.batches: {"old_batch"},
+    dropped.expired: {"runs_expired"},
+    dropped.quotas: {"quota_full"},
 }
 
 
@@ -48,11 +58,12 @@ def problems(
     kinds: Collection[str] | None = None,
     using: str | None = None,
 ) -> list[Problem]:
-    """Return what is wrong now, the gravest first. Pass `figures` to reuse an earlier reading.
+    """Return how the service fails now, the gravest first. Pass `figures` to reuse an earlier reading.
 
     With `kinds`, only those are looked for. Raises `InvalidOption` for an unknown one.
     """
-    return _find(PROBLEM_KINDS, kinds, figures or read(using=using), thresholds or Thresholds())
+    found = find(figures or read(using=using), thresholds, _chosen(kinds, PROBLEM_KINDS))
+    return [each for each in found if not each.is_warning]
 
 
 def warnings(
@@ -62,21 +73,31 @@ def warnings(
     kinds: Collection[str] | None = None,
     using: str | None = None,
 ) -> list[Problem]:
-    """Return the states that hold work back but may be intended, such as pauses. See `problems()`."""
-    return _find(WARNING_KINDS, kinds, figures or read(using=using), thresholds or Thresholds())
+    """Return the trouble of single tenants, and states that may be intended. See `problems()`."""
+    found = find(figures or read(using=using), thresholds, _chosen(kinds, WARNING_KINDS))
+    return [each for each in found if each.is_warning]
 
 
-def _find(
-    among: tuple[Kind, ...], kinds: Collection[str] | None, figures: Figures, thresholds: Thresholds
+def find(
+    figures: Figures, thresholds: Thresholds | None = None, kinds: Collection[str] = KINDS
 ) -> list[Problem]:
-    known = PROBLEM_KINDS + WARNING_KINDS
+    """Return the problems and then the warnings of these kinds, applying each rule once."""
+    rules = [rule for rule, own in _RULES.items() if own.intersection(kinds)]
+    with index_scans_only(figures.using):
+        found = [each for rule in rules for each in rule(figures, thresholds or Thresholds())]
+    wanted = [each for each in found if each.kind in kinds]
+    # A backlog behind the long runs that a stall names is the same incident.
+    repeated = {
+        ("workers_behind", each.task_path) for each in wanted if each.kind == "stalled" and each.task_path
+    }
+    wanted = [each for each in wanted if (each.kind, each.task_path) not in repeated]
+    return sorted(wanted, key=lambda each: (each.is_warning, KINDS.index(each.kind)))
+
+
+def _chosen(kinds: Collection[str] | None, among: tuple[Kind, ...]) -> list[Kind]:
     if kinds is not None and (isinstance(kinds, str) or not isinstance(kinds, Collection)):
         raise InvalidOption("kinds", f"kinds is a list of names, not {shown(kinds)}")
     for kind in kinds or ():
-        if kind not in known:
-            raise InvalidOption("kinds", f"a kind is one of {', '.join(known)}, not {shown(kind)}")
-    wanted = [kind for kind in among if kinds is None or kind in kinds]
-    rules = [rule for rule, own in _RULES.items() if own.intersection(wanted)]
-    with index_scans_only(figures.using):
-        found = {problem.kind: problem for rule in rules for problem in rule(figures, thresholds)}
-    return [found[kind] for kind in wanted if kind in found]
+        if kind not in KINDS:
+            raise InvalidOption("kinds", f"a kind is one of {', '.join(KINDS)}, not {shown(kind)}")
+    return [kind for kind in among if kinds is None or kind in kinds]

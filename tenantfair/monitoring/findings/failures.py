@@ -1,7 +1,10 @@
-"""The rules about runs that fail, for good or again and again.
+"""The rules about runs that fail, permanently or again and again.
 
 They read the runs themselves, so a finding ends when its runs are retried or cancelled. The workers' counts
 stand in for runs that have been pruned.
+
+Failures are a problem if they are too many even without the tenant that has the most. Otherwise they are a
+warning about that tenant.
 """
 
 from __future__ import annotations
@@ -13,11 +16,11 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any, Final
 
-from django.db.models import QuerySet
+from django.db.models import F, QuerySet
 
 from tenantfair.conf import get_settings
 from tenantfair.models import Run
-from tenantfair.models.runs import FAILED_AT, HAS_FAILED
+from tenantfair.models.runs import FAILED_AT, HAS_FAILED, PAST_FAILURES
 from tenantfair.monitoring import activity
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
@@ -26,12 +29,18 @@ from tenantfair.runs.states import SLICES
 
 # How many runs a rule examines.
 EXAMINED: Final = 200
-# Among some tenants, so many with the most failures are judged.
+# How many failures of one tenant are passed over to find those of the others.
+_PASSED_OVER: Final = 5000
+# So many tenants with the most failures are judged one by one.
 _JUDGED_TENANTS: Final = 10
 # Fewer failures are no problem, whatever their share.
 _FEWEST_FAILURES: Final = 5
 # A smaller fraction of the finished runs is never "rising".
 _SMALLEST_FRACTION: Final = 0.05
+# A tenant gets a warning if more of its own runs fail, however small its part of all runs is.
+_TENANT_PERCENT: Final = 50
+# So many failures in a row get a warning even in a single run.
+_ENDLESS: Final = 25
 _RECENT: Final = timedelta(minutes=RECENT_MINUTES)
 _OLDEST_FAILURE: Final = timedelta(hours=1)
 _LONGEST_NAME: Final = 300
@@ -54,14 +63,35 @@ def rising(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         failed_before, finished_before = _outcomes(points[:-RECENT_MINUTES])
         usual = failed_before / (finished_before or 1)
         expected = max(finished * max(usual * rise, _SMALLEST_FRACTION), _FEWEST_FAILURES - 1)
-        if failed > expected and not _were_retried(figures, since):
+        if (
+            failed > expected
+            and _of_others(figures, failed, since) > expected
+            and not _were_retried(figures, since)
+        ):
             message = f"{message}; before that, {usual:.0%}."
             yield Problem("failures_rising", failed, int(expected), message, since=since)
 
 
+def _of_others(figures: Figures, counted: int, since: datetime) -> float:
+    """Estimate how many of the counted failures are not those of the tenant that has the most."""
+    # A worker may count a failure in the minute after its own.
+    stored = _first(_failures(figures).filter(at__gte=since - timedelta(minutes=1)))
+    own = len(_of_worst_tenant(stored, figures))
+    return counted - (own if len(stored) < _FEWEST_FAILURES else counted * own / len(stored))
+
+
+def _of_worst_tenant(rows: Sequence[Row], figures: Figures) -> list[Row]:
+    """Return the rows of the tenant that has the most, which alone do not make a problem.
+
+    Runs without a tenant are the project's. To a reader of only some tenants, those are the whole service.
+    """
+    of_tenants = [row for row in rows if row["scope_key"] and figures.among is None]
+    return of_tenants and _with_commonest("scope_key", of_tenants)
+
+
 def _were_retried(figures: Figures, since: datetime) -> bool:
     """Return whether hardly any of the failures that workers counted are left, and runs complete."""
-    failed = figures.runs.filter(HAS_FAILED).alias(at=FAILED_AT).filter(at__gte=since).order_by("-at")
+    failed = _failures(figures).filter(at__gte=since)
     return (
         failed[:_FEWEST_FAILURES].count() < _FEWEST_FAILURES
         and _stored_completed(figures, None, since, EXAMINED) > 0
@@ -78,26 +108,47 @@ def lasting(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find too high a share of failures, or a task whose runs all fail, for as long as runs go on failing."""
     if (percent := thresholds.max_failure_percent) is None:
         return
-    failed = _recent_failures(figures)
-    cut_at = failed[-1]["at"] if len(failed) == EXAMINED else None
-    # Only an index by tenant bounds the count of completed runs, so some tenants are judged one by one.
-    tenants = Counter(row["scope_key"] for row in failed).most_common(_JUDGED_TENANTS)
-    for scope_key in [None] if figures.among is None else [key for key, _ in tenants]:
-        own = [row for row in failed if scope_key in (None, row["scope_key"])]
-        if len(own) >= _FEWEST_FAILURES and (problem := _of_stored(figures, own, scope_key, cut_at, percent)):
-            yield problem
-            return
-    if figures.among is None and _is_pruned("failed", _RECENT) and _has_activity(figures):
-        yield from _of_counted(figures, percent)
+    latest = _first(_failures(figures), "at")
+    if figures.among is not None:
+        found = _of_any_tenant(figures, latest, percent)
+    elif not (found := _of_service(figures, latest, percent)):
+        own = _of_any_tenant(figures, latest, max(percent, _TENANT_PERCENT))
+        found = replace(own, is_contained=True) if own else _of_counted(figures, percent)
+    if found:
+        yield found
+
+
+def _of_service(figures: Figures, latest: Sequence[Row], percent: int) -> Problem | None:
+    """Judge the failures of all tenants, and then again without the tenant that has the most."""
+    found = _of_stored(figures, latest, None, percent)
+    if not found or not (worst := _of_worst_tenant(_ongoing(latest, figures.now), figures)):
+        return found
+    tenant = worst[0]["scope_key"]
+    if len(latest) == EXAMINED:
+        latest = list(_failures(figures).values("pk", "task_path", "scope_key", "at")[:_PASSED_OVER])
+    others = [row for row in latest if row["scope_key"] != tenant]
+    if of_others := _of_stored(figures, others[:EXAMINED], None, percent, len(latest) - len(others)):
+        return found if found.task_path == of_others.task_path and found.scope_key is None else of_others
+    return replace(found, scope_key=tenant, is_contained=True)
+
+
+def _of_any_tenant(figures: Figures, latest: Sequence[Row], percent: int) -> Problem | None:
+    tenants = Counter(row["scope_key"] for row in latest).most_common(_JUDGED_TENANTS)
+    return next(filter(None, (_of_stored(figures, latest, key, percent) for key, _ in tenants)), None)
 
 
 def _of_stored(
-    figures: Figures, failed: Sequence[Row], scope_key: str | None, cut_at: datetime | None, percent: int
+    figures: Figures, latest: Sequence[Row], scope_key: str | None, percent: int, passed_over: int = 0
 ) -> Problem | None:
-    """Judge the recent failures of one tenant or of all. Those before `cut_at` were not read."""
-    since, is_cut = cut_at or min(failed[-1]["at"], figures.now - _RECENT), cut_at is not None
+    """Judge the latest failures of one tenant or of all. `passed_over` more lie between them."""
+    failed = _ongoing([row for row in latest if scope_key in (None, row["scope_key"])], figures.now)
+    if len(failed) < _FEWEST_FAILURES:
+        return None
+    since = min(failed[-1]["at"], figures.now - _RECENT)
+    if is_cut := len(latest) == EXAMINED and latest[-1]["at"] >= since:
+        since = latest[-1]["at"]
     enough = len(failed) * 100 // percent if percent else 0
-    completed = _stored_completed(figures, scope_key, since, enough)
+    completed = _stored_completed(figures, scope_key, since, max(enough, EXAMINED) + passed_over)
     is_pruned = _is_pruned("completed", max(figures.now - since, _RECENT))
     # Workers count for all tenants together, so for one tenant this is too many, and only a last resort.
     if _has_activity(figures) and (scope_key is None or is_pruned):
@@ -110,15 +161,17 @@ def _of_stored(
     finished = len(failed) + completed
     if 100 * len(failed) > percent * finished:
         text, most = _share(len(failed), finished, percent), percent * finished // 100
-        return _about("runs_failing", failed, text, figures, threshold=most, since=since, is_cut=is_cut)
+        return of_runs("runs_failing", failed, text, figures, threshold=most, since=since, is_cut=is_cut)
     if scope_key is None and (of_task := _of_broken_task(figures, failed, since)):
         text = f"Failed lately: {len(of_task)} runs of a task, and none of its runs completed."
-        return _about("runs_failing", of_task, text, figures, since=since, is_cut=is_cut)
+        return of_runs("runs_failing", of_task, text, figures, since=since, is_cut=is_cut)
     return None
 
 
-def _of_counted(figures: Figures, percent: int) -> Iterator[Problem]:
+def _of_counted(figures: Figures, percent: int) -> Problem | None:
     """Judge the failures that workers have counted, for runs that are pruned before they can be examined."""
+    if not _is_pruned("failed", _RECENT) or not _has_activity(figures):
+        return None
     recent = activity.series("hour", using=figures.using)[-RECENT_MINUTES:]
     (failed, finished), since = _outcomes(recent), recent[0].start
     if failed >= _FEWEST_FAILURES and 100 * failed > percent * finished:
@@ -127,7 +180,8 @@ def _of_counted(figures: Figures, percent: int) -> Iterator[Problem]:
         may_name = "tenantfair_failurebucket" in figures.readable
         groups = activity.failure_groups("hour", using=figures.using) if may_name else []
         group = next((each for each in groups if each.last_at >= since and not each.is_other), None)
-        yield _naming(problem, group.task_path, group.error_class) if group else problem
+        return _naming(problem, group.task_path, group.error_class) if group else problem
+    return None
 
 
 def _share(failed: int, finished: int, percent: int) -> str:
@@ -145,10 +199,7 @@ def _has_activity(figures: Figures) -> bool:
 
 def _of_broken_task(figures: Figures, failed: Sequence[Row], since: datetime) -> list[Row]:
     """Return the failures of a task whose runs all fail, among the many runs of others that complete."""
-    finished = SLICES["completed"].of(figures.runs, None).filter(finished_at__gte=since)
-    latest = finished.values_list("task_path", "status", "finished_at")[: 10 * EXAMINED]
-    completed = [(task_path, at) for task_path, status, at in latest if at and status == "completed"]
-    if not completed:
+    if not (completed := _latest_completed(figures, since)):
         return []
     # Before the oldest completed run that was read, others may be unread or pruned.
     working, known_from = {task_path for task_path, _ in completed}, completed[-1][1]
@@ -157,15 +208,26 @@ def _of_broken_task(figures: Figures, failed: Sequence[Row], since: datetime) ->
     return broken if len(broken) >= _FEWEST_FAILURES else []
 
 
-def _recent_failures(figures: Figures) -> list[Row]:
-    """Return the failures of the recent minutes, or the last few if rare ones go on; the latest first."""
+def _latest_completed(figures: Figures, since: datetime) -> list[tuple[str, datetime]]:
+    """Return the task and the time of the completed runs among the latest finished ones."""
+    finished = SLICES["completed"].of(figures.runs, None).filter(finished_at__gte=since)
+    latest = finished.values_list("task_path", "status", "finished_at")[: 10 * EXAMINED]
+    return [(task_path, at) for task_path, status, at in latest if at and status == "completed"]
+
+
+def _failures(figures: Figures) -> QuerySet[Any]:
+    """Return the runs that failed in the last hour with the time `at`, the latest first."""
     failed = figures.runs.filter(HAS_FAILED).annotate(at=FAILED_AT)
-    latest = _first(failed.filter(at__gte=figures.now - _OLDEST_FAILURE).order_by("-at"), "at")
+    return failed.filter(at__gte=figures.now - _OLDEST_FAILURE).order_by("-at")
+
+
+def _ongoing(latest: Sequence[Row], now: datetime) -> list[Row]:
+    """Return the failures of the recent minutes, or the last few if rare ones go on."""
     few = latest[:_FEWEST_FAILURES]
     # They have stopped when none has come for twice their usual distance.
-    if not few or figures.now - few[0]["at"] > max(_RECENT, (few[0]["at"] - few[-1]["at"]) / 2):
+    if not few or now - few[0]["at"] > max(_RECENT, (few[0]["at"] - few[-1]["at"]) / 2):
         return []
-    return [row for row in latest if row["at"] >= min(few[-1]["at"], figures.now - _RECENT)]
+    return [row for row in latest if row["at"] >= min(few[-1]["at"], now - _RECENT)]
 
 
 def _stored_completed(figures: Figures, scope_key: str | None, since: datetime, among: int) -> int:
@@ -182,23 +244,40 @@ def poisoned(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     if rows := _first(SLICES["poisoned"].of(figures.runs, None)):
         is_cut = len(rows) == EXAMINED
         text = f"Runs that started too often without an outcome: {_counted(rows, is_cut)}."
-        yield _about("runs_poisoned", rows, text, figures, is_cut=is_cut)
+        yield of_runs("runs_poisoned", rows, text, figures, is_cut=is_cut)
 
 
 def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find unfinished runs that workers give back, or that have failed four times in a row."""
-    rows, is_cut = read_repeating(
-        figures.runs.values("pk", "task_path", "scope_key", "claim_abandons", "claim_attempts", "claimed_by")
-    )
+    """Find unfinished runs that workers give back, or several that have failed four times in a row."""
+    columns = ("pk", "task_path", "scope_key", "claim_abandons", "claim_attempts", "claimed_by")
+    rows, is_cut = read_repeating(figures.runs.values(*columns, in_a_row=F("failures") - PAST_FAILURES))
     # A worker that holds such a run has its task.
     if given_back := [row for row in rows if row["claim_abandons"] and row["claimed_by"] is None]:
         text = f"Runs whose task no worker could import or call: {_counted(given_back, is_cut)}."
-        yield _about("task_not_runnable", given_back, text, figures, is_cut=is_cut)
+        yield of_runs("task_not_runnable", given_back, text, figures, is_cut=is_cut)
     # A checkpoint resets the count of starts, and shows that the running attempt gets further.
     stuck = [row for row in rows if row["claimed_by"] is None or row["claim_attempts"]]
-    if looping := [row for row in stuck if not row["claim_abandons"]]:
+    looping = [row for row in stuck if not row["claim_abandons"]]
+    if len(looping) >= _FEWEST_FAILURES or any(row["in_a_row"] >= _ENDLESS for row in looping):
         text = f"Runs that fail again and again: {_counted(looping, is_cut)}."
-        yield _about("retry_loop", looping, text, figures, is_cut=is_cut)
+        found = of_runs("retry_loop", looping, text, figures, is_cut=is_cut)
+        worst = _of_worst_tenant(looping, figures)
+        tenant = worst[0]["scope_key"] if worst else None
+        if not _is_much_of_their_tasks(figures, [row for row in looping if row["scope_key"] != tenant]):
+            found = replace(
+                found, is_contained=True, scope_key=tenant if 2 * len(worst) > len(looping) else None
+            )
+        yield found
+
+
+def _is_much_of_their_tasks(figures: Figures, looping: Sequence[Row]) -> bool:
+    """Return whether the runs are more than the few that loop at any time among many that complete."""
+    if len(looping) < _FEWEST_FAILURES:
+        return False
+    latest = _latest_completed(figures, figures.now - _OLDEST_FAILURE) if figures.among is None else []
+    completed, by_task = Counter(task for task, _ in latest), Counter(row["task_path"] for row in looping)
+    many = (runs for task, runs in by_task.items() if runs > _SMALLEST_FRACTION * (runs + completed[task]))
+    return sum(many) >= _FEWEST_FAILURES
 
 
 def _first(runs: QuerySet[Run], *columns: str) -> list[Row]:
@@ -214,7 +293,7 @@ def _with_commonest(column: str, rows: Sequence[Row]) -> list[Row]:
     return [row for row in rows if row[column] == commonest]
 
 
-def _about(
+def of_runs(
     kind: Kind,
     rows: Sequence[Row],
     text: str,

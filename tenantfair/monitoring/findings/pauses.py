@@ -42,7 +42,7 @@ def of_tenants(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     tenants = (Partition.objects if figures.among is None else figures.among).using(figures.using)
     rows = tenants.filter(paused=True).order_by("pk").values_list("pk", "moved_to", "paused_until")
     paused = rows[:MOST_TENANTS]
-    # A tenant that has moved to another database stays paused here for good.
+    # A tenant that has moved to another database stays paused here permanently.
     if keys := [key for key, moved_to, _ in paused if moved_to is None]:
         is_cut = len(paused) == MOST_TENANTS
         text = f"Paused tenants: {len(keys)}{'+' * is_cut}"

@@ -12,7 +12,7 @@ from tenantfair.monitoring.loads import Wait
 from tenantfair.monitoring.origins import Origin
 from tenantfair.quantities import shown
 
-# Something is broken. The gravest come first.
+# The service fails. The gravest come first.
 ProblemKind = Literal[
     "no_worker",
     "too_few_workers",
@@ -30,7 +30,7 @@ ProblemKind = Literal[
     "schedule_not_firing",
     "schedule_failing",
 ]
-# A state that may be intended.
+# Trouble that leaves the service working, or a state that may be intended.
 WarningKind = Literal[
     "domain_paused",
     "queues_paused",
@@ -39,6 +39,9 @@ WarningKind = Literal[
     "slow_run",
     "workers_behind",
     "long_at_cap",
+    "runs_expired",
+    "quota_full",
+    "old_batch",
     "listener_down",
     "workers_retiring",
     "schedule_skipping",
@@ -48,10 +51,18 @@ WarningKind = Literal[
 ]
 Kind = Literal[ProblemKind, WarningKind]
 PROBLEM_KINDS: Final[tuple[Kind, ...]] = get_args(ProblemKind)
-WARNING_KINDS: Final[tuple[Kind, ...]] = get_args(WarningKind)
+KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
+# These problems are only warnings while the rest of the service works: see `Problem.is_contained`.
+_CONTAINABLE: Final[tuple[Kind, ...]] = (
+    "runs_failing",
+    "retry_loop",
+    "schedule_not_firing",
+    "schedule_failing",
+)
+WARNING_KINDS: Final[tuple[Kind, ...]] = _CONTAINABLE + get_args(WarningKind)
 
 # The thresholds that are durations. The others are integers.
-DURATIONS: Final = ("max_stall", "max_wait", "max_run_time")
+DURATIONS: Final = ("max_stall", "max_wait", "max_run_time", "max_batch_age")
 
 # Failures are judged over this many minutes.
 RECENT_MINUTES: Final = 5
@@ -76,6 +87,8 @@ class Thresholds:
     max_failure_percent: int | None = 5
     # How long an attempt may run without a warning.
     max_run_time: timedelta | None = timedelta(minutes=30)
+    # How long a batch may be open without a warning.
+    max_batch_age: timedelta | None = timedelta(days=1)
 
     def __post_init__(self) -> None:
         for field in fields(self):
@@ -94,7 +107,7 @@ class Thresholds:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One finding. `value` and `threshold` are seconds for a wait or a slow run, and otherwise counts."""
+    """One finding. `value` and `threshold` are seconds for a wait or an age, and otherwise counts."""
 
     kind: Kind
     value: float
@@ -109,9 +122,9 @@ class Problem:
     # The task that is affected most, and the class of its latest error or why its schedule does not fire.
     task_path: str = ""
     error: str = ""
-    # The tenant, if the finding is about only one.
+    # The tenant, if the finding is about only one, or the one that a warning is mostly about.
     scope_key: str | None = None
-    # The name of the periodic task, or of what is paused.
+    # The name of the periodic task or of what is paused, or the id of the batch.
     name: str = ""
     # The primary key of the slow run, or of the periodic task's row.
     pk: int | None = None
@@ -121,3 +134,14 @@ class Problem:
     origin: Origin | None = None
     # When the last of the tenants' pauses ends, if each has an end.
     until: datetime | None = None
+    # Whether it affects only one tenant or a few runs, which makes it a warning.
+    is_contained: bool = False
+    # The tenant whose long runs of `task_path` hold the threads that `wait` is for.
+    held_by: str | None = None
+    # The runs that the backlog gains in a minute, if it keeps growing.
+    growth: float = 0
+
+    @property
+    def is_warning(self) -> bool:
+        """Whether the health check passes despite it."""
+        return self.is_contained or self.kind not in PROBLEM_KINDS

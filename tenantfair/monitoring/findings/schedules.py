@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from tenantfair.conf import get_settings
 from tenantfair.models import PeriodicTask
@@ -20,13 +21,23 @@ def broken(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     stuck = [each for each in schedules if each.is_stuck or (each.is_overdue and figures.capacity.workers)]
     if stuck:
         first = max(stuck, key=lambda each: bool(each.error))
-        yield _about("schedule_not_firing", first, stuck, "does not fire", first.error)
+        found = _about("schedule_not_firing", first, stuck, "does not fire", first.error)
+        # A tick that is overdue without an error is the workers' fault.
+        is_own_fault = all(each.is_stuck for each in stuck)
+        yield replace(found, is_contained=is_own_fault and _are_of_one_tenant(stuck, figures))
     if skipping := [each for each in schedules if each.error and not each.is_stuck]:
         yield _about("schedule_skipping", skipping[0], skipping, "missed its last tick", skipping[0].error)
     if failing := [each for each in schedules if each.is_failing]:
         run = next(run for run in failing[0].last_runs if run.outcome in ("failed", "retrying"))
         error = last_error(figures, run_id=run.run_id)
-        yield _about("schedule_failing", failing[0], failing, "has only failed runs lately", error)
+        found = _about("schedule_failing", failing[0], failing, "has only failed runs lately", error)
+        yield replace(found, is_contained=_are_of_one_tenant(failing, figures))
+
+
+def _are_of_one_tenant(schedules: Sequence[Status], figures: Figures) -> bool:
+    """Return whether all are rows of the same tenant. An entry of the settings is the project's."""
+    owners = {each.row_id and each.tenant for each in schedules}
+    return figures.among is None and len(owners) == 1 and all(owners)
 
 
 def _schedules(figures: Figures) -> list[Status]:

@@ -1,4 +1,4 @@
-"""The warnings about a run that takes very long, and about runs that start very late."""
+"""The warnings about a run or a batch that takes very long, and about runs that start very late."""
 
 from __future__ import annotations
 
@@ -7,10 +7,17 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Final
 
+from tenantfair.models.batches import BATCH_STATE, Batch
 from tenantfair.monitoring.figures import Figures
-from tenantfair.monitoring.findings.records import Problem, Thresholds
+from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
+from tenantfair.monitoring.findings.workers import with_holder
+from tenantfair.monitoring.loads import TenantLoad, Wait
 
 _LONG_WAIT: Final = timedelta(minutes=15)
+_LONG_WAIT_IF_GROWING: Final = timedelta(minutes=2)
+# A tenant whose newest due run is older gets no more work.
+_LAST_ARRIVAL: Final = timedelta(minutes=5)
+_FOR_THREADS: Final = frozenset({"workers_full", "awaiting_turn"})
 
 
 def runs(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
@@ -24,18 +31,55 @@ def runs(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         yield replace(found, task_path=run.task_path, scope_key=run.scope_key, pk=run.pk)
 
 
+def batches(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find the batch that has been open longest, if that is too long."""
+    if (most := thresholds.max_batch_age) is None or "tenantfair_batch" not in figures.readable:
+        return
+    old = Batch.objects.using(figures.using).alias(state=BATCH_STATE)
+    old = old.filter(state__range=("open", "open"), enqueued_at__lt=figures.now - most)
+    if figures.among is not None:
+        old = old.filter(scope_key__in=figures.among.values("pk"))
+    # With the state as a range and in the order, the planner cannot walk all batches by time.
+    ordered = old.order_by("state", "enqueued_at")
+    for pk, scope_key, since in ordered.values_list("pk", "scope_key", "enqueued_at")[:1]:
+        seconds = (figures.now - since).total_seconds()
+        message = f"The batch {pk} has been open for {seconds:.0f} s."
+        yield Problem("old_batch", seconds, most.total_seconds(), message, scope_key=scope_key, name=str(pk))
+
+
 def starts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find a long wait for a thread, and one for a cap while threads are free."""
-    late = sorted((wait for wait in figures.waits() if wait.wait > _LONG_WAIT), key=lambda wait: wait.since)
-    limit = _LONG_WAIT.total_seconds()
-    for_threads = (wait for wait in late if wait.cause in {"workers_full", "awaiting_turn"})
+    """Find a backlog that grows or stands still: for lack of threads, or at a limit despite free ones."""
+    growth, is_shrinking = figures.trend.growth, figures.trend.is_shrinking
+    late = [
+        wait
+        for tenant in figures.tenants
+        for wait in tenant.waits
+        if _is_behind(tenant, wait, is_growing=growth > 0, is_shrinking=is_shrinking)
+    ]
+    late.sort(key=lambda wait: wait.since)
+    for_threads = (wait for wait in late if wait.cause in _FOR_THREADS)
     if figures.among is None and (wait := next(for_threads, None)):
-        seconds = wait.wait.total_seconds()
-        yield Problem(
-            "workers_behind", seconds, limit, f"A run has waited {seconds:.0f} s for a thread.", wait
-        )
-    capped = (wait for wait in late if wait.cause == "at_cap" and wait.workers == "awaiting_turn")
-    if wait := next(capped, None):
-        seconds = wait.wait.total_seconds()
-        message = f"A cap has held a run back for {seconds:.0f} s, while threads are free."
-        yield Problem("long_at_cap", seconds, limit, message, wait)
+        found = _of_wait("workers_behind", "for a thread", wait, growth)
+        yield with_holder(found, figures, timedelta(seconds=found.threshold))
+    limited = (wait for wait in late if wait.cause == "at_cap" or (growth and wait.cause == "rate_limited"))
+    if wait := next((wait for wait in limited if wait.workers == "awaiting_turn"), None):
+        yield _of_wait("long_at_cap", f"at a limit ({wait.cause}), while threads are free", wait, growth)
+
+
+def _is_behind(tenant: TenantLoad, wait: Wait, *, is_growing: bool, is_shrinking: bool) -> bool:
+    gets_more = tenant.since_arrival is not None and tenant.since_arrival < _LAST_ARRIVAL
+    if is_growing and gets_more:
+        return wait.wait > _LONG_WAIT_IF_GROWING
+    if tenant.since_finish is not None and tenant.since_finish < _LONG_WAIT:
+        drains = is_shrinking or not gets_more
+    else:
+        # Its first turn comes nearer as the backlog of all shrinks. That does not help it at a limit.
+        drains = is_shrinking and wait.cause in _FOR_THREADS
+    return wait.wait > _LONG_WAIT and not drains
+
+
+def _of_wait(kind: Kind, what: str, wait: Wait, growth: float) -> Problem:
+    seconds, limit = wait.wait.total_seconds(), _LONG_WAIT_IF_GROWING if growth else _LONG_WAIT
+    trend = f"grows by {growth:.0f} runs a minute" if growth else "is not draining"
+    message = f"A run has waited {seconds:.0f} s {what}. The backlog {trend}."
+    return Problem(kind, seconds, limit.total_seconds(), message, wait, growth=growth)

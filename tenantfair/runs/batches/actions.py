@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any
 from uuid import UUID
 
 from django.db.models import Q
-from django.db.models.lookups import Exact
 
 from tenantfair import audit
 from tenantfair.exceptions import BatchClosed, RunBusy
@@ -16,13 +15,9 @@ from tenantfair.runs import bulk
 from tenantfair.runs.batches import marking
 from tenantfair.runs.batches.reading import BatchView, locate
 from tenantfair.runs.bulk import BulkResult
-from tenantfair.runs.outcomes import EXPIRY_ERROR
-from tenantfair.runs.searching import ERROR_CLASS
+from tenantfair.runs.expiring import HAS_EXPIRED
 from tenantfair.runs.states import CANCEL, RETRY
 from tenantfair.tenants import TENANTLESS_SCOPE
-
-# A retry keeps the error but clears the expiry, so a run that is cancelled after it does not match.
-_HAS_EXPIRED: Final = Q(Exact(ERROR_CLASS, EXPIRY_ERROR["exception_class_path"]), expires_at__isnull=False)
 
 
 def cancel_batch(batch_id: UUID | str, *, actor: str | None = None, using: str | None = None) -> BulkResult:
@@ -68,7 +63,7 @@ def retry(batch_id: UUID | str, using: str | None, *, limit: int | None = None) 
         and Batch.objects.using(database.alias).filter(pk=batch.batch_id, allow_failures=False).exists()
     ):
         transition = replace(RETRY, states=(*RETRY.states, "cancelled"))
-        members = members.filter(~Q(status=Run.Status.CANCELLED) | _HAS_EXPIRED)
+        members = members.filter(~Q(status=Run.Status.CANCELLED) | HAS_EXPIRED)
     result = bulk.change_all(transition, members, limit=limit, **_described(batch))
     if batch.stage_error is not None and not marking.review(database, batch.batch_id):
         raise RunBusy(batch.batch_id)

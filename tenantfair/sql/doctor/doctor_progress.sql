@@ -53,7 +53,7 @@ broken (kind, rank, example) AS (
         || date_trunc('second', min(since)) || ', in queue ' || string_agg(quote_literal(queue_name), ', ' ORDER BY queue_name)
     FROM waiting
     WHERE NOT EXISTS (SELECT FROM moving WHERE moving.scope_key = waiting.scope_key)
-        AND queue_name <> ALL (%(unserved)s::text[]) AND NOT tenants <@ %(borrowers)s::text[]
+        AND queue_name <> ALL (%(unserved)s::text[]) AND NOT tenants <@ %(served)s::text[]
     GROUP BY scope_key
     UNION ALL
     SELECT

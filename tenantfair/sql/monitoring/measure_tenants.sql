@@ -5,6 +5,7 @@
 SELECT
     part.scope_key,
     ring.unfinished_count AS unfinished,
+    part.max_backlog,
     (
         SELECT count(*) FROM (
             (
@@ -70,6 +71,12 @@ SELECT
     -- A grant and a change of the tenant's limits both set updated_at. A finish may have freed a slot.
     greatest(nullif(part.updated_at, part.created_at), finishes.last) AS moved_at,
     finishes.just_finished,
+    statement_timestamp() - finishes.last AS since_finish,
+    statement_timestamp() - (
+        SELECT wake_at FROM tenantfair_run
+        WHERE scope_key = part.scope_key AND tenant_admitted_at IS NULL AND wake_at <= statement_timestamp()
+        ORDER BY wake_at DESC LIMIT 1
+    ) AS since_arrival,
     CASE WHEN lease.has_limits THEN coalesce(part.max_active, lease.max_active) END AS cap,
     coalesce(part.rate_micros, lease.rate_micros) * interval '1 microsecond' AS token,
     ARRAY (SELECT key FROM jsonb_each(tenantfair_queue_limits()) WHERE NOT value ? 'rate') AS capped_queues,

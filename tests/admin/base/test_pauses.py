@@ -127,3 +127,15 @@ def test_the_reason_stays_on_the_tenants_database(east, admin_client):
 
     assert "by admin. Reason: unpaid" in page_of(answered).text
     assert not AuditEntry.objects.filter(action="pause_reason")
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_tenants_page_has_one_pause_control_and_saving_keeps_the_pause(ada, is_paused):
+    run_in("queued")
+    (policy.pause if is_paused else policy.resume)("acme")
+    shown = ada.get(partition_url("acme"))
+    assert 'type="checkbox" name="paused"' not in shown.text
+
+    assert ada.post(partition_url("acme"), page_of(shown).fields | {"weight": 3}).status_code == 302
+
+    assert (policy.inspect("acme").weight, policy.inspect("acme").paused) == (3, is_paused)

@@ -177,7 +177,8 @@ def a_run_is_very_slow(scene):
 
 def all_runs_fail(scene):
     scene.break_("work")
-    enqueue(tasks.work, "unlucky", 12)
+    for tenant in ("unlucky", "hapless"):
+        enqueue(tasks.work, tenant, 6)
     until_runs(12, status="failed")
     # They have been failing for a while, so that failures no longer rise.
     activity.record(activity.Tally(failures=Counter({("earlier", "error"): 176})), age=timedelta(minutes=9))
@@ -191,7 +192,9 @@ def a_task_fails_in_a_loop(scene):
     scene.break_("insist")
     enqueue(tasks.insist, "stubborn", 8)
     until_runs(8, failures=5)
-    scene.expect("retry_loop", "8 unfinished runs", "incident_tasks.insist: TimeoutError")
+    scene.expect(
+        "retry_loop", "8 unfinished runs", "stubborn", "incident_tasks.insist: TimeoutError", is_problem=False
+    )
 
     scene.mend("insist")
     scene.confirm("link", "Run all matching now")
@@ -218,7 +221,7 @@ def a_periodic_task_fails(scene):
     daily = {"every": 86_400, "open_from": ago(2 * 86_400), "check_at": ago(0)}
     PeriodicTask.objects.create(tenant="nightly", name="backup", task=tasks.work.module_path, **daily)
     until_runs(1, tenant_id="nightly", status="failed")
-    scene.expect("schedule_failing", "backup: TimeoutError")
+    scene.expect("schedule_failing", "nightly", "backup: TimeoutError", is_problem=False)
 
     scene.mend("work")
     scene.page.locator("#result_list .action-select").check()

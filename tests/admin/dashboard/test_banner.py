@@ -10,8 +10,9 @@ from django.core.management import CommandError, call_command
 from django.urls import reverse
 
 from tenantfair import audit, monitoring, policy
-from tenantfair.models import AuditEntry, PeriodicTask
+from tenantfair.models import AuditEntry, Batch, PeriodicTask
 from tenantfair.monitoring import prometheus, retries
+from tenantfair.runs.outcomes import EXPIRY_ERROR
 from tests.support.admin_pages import DASHBOARD_URL, page_of, person
 from tests.support.factories import policy_in_force, worker_status
 from tests.support.monitoring.figures import add_runs, ago
@@ -34,19 +35,24 @@ def trouble(tenant):
     add_runs(tenant, 30, "failed", finished_at=ago(1200), **own)
     add_runs(tenant, 5, "failed", finished_at=ago(0), **own)
     add_runs(tenant, 1, "poisoned", **own)
-    add_runs(tenant, 1, "scheduled", failures=4, **own)
+    add_runs(tenant, 5, "scheduled", failures=4, **own)
     add_runs(tenant, 1, "scheduled", claim_abandons=1, **own)
     add_runs(tenant, 1, "claimed", claimed_at=ago(-HOUR), last_attempted_at=ago(2 * HOUR), **own)
     add_runs(tenant, 1, wake_at=ago(HOUR))
+    add_runs(tenant, 1, "cancelled", finished_at=ago(0), expires_at=ago(1), errors=[EXPIRY_ERROR])
+    # The tenant's newest finished runs are old, so its backlog stands still.
+    add_runs(tenant, 4, "completed")
+    Batch.objects.create(scope_key=tenant, enqueued_at=ago(30 * HOUR), unfinished=1)
     policy.put_override(tenant, 1)
+    policy.configure(tenant, max_backlog=5)
     PeriodicTask.objects.create(
         tenant=tenant, name=f"{tenant}'s", task="gone", every=60, last_error="<b>gone"
     )
 
 
 KINDS = [
-    *("runs_failing", "runs_poisoned", "task_not_runnable", "retry_loop", "schedule_not_firing"),
-    *("slow_run", "long_at_cap"),
+    *("runs_poisoned", "task_not_runnable", "runs_failing", "retry_loop", "schedule_not_firing"),
+    *("slow_run", "long_at_cap", "runs_expired", "quota_full", "old_batch"),
 ]
 
 
@@ -99,7 +105,7 @@ def test_limited_staff_get_the_findings_of_their_own_tenants(admin_client):
 
     trouble("acme")
 
-    assert list(alerts(admin_client)) == KINDS
+    assert list(alerts(admin_client)) == sorted(KINDS, key=monitoring.findings.KINDS.index)
     assert "rival" not in str(alerts(admin_client))
 
 
@@ -146,7 +152,7 @@ def test_behind_a_backlog_the_tile_says_which_runs_it_has_examined(admin_client,
     add_runs("acme", 4)
     assert "Retrying 0 among the runs that are due first" in page_of(admin_client.get(DASHBOARD_URL)).text
 
-    add_runs("globex", 1, failures=4)
+    add_runs("globex", 1, failures=25)
     text = page_of(admin_client.get(DASHBOARD_URL)).text
     assert "1 unfinished run has failed four times" in text
     assert "Retrying 1+" in text

@@ -166,7 +166,8 @@ class TestBanner:
 
     def test_rising_failures_lead_to_the_failed_runs(self, staff: Client) -> None:
         worker_status()
-        failed("acme", "shop.sync", 6)
+        for tenant in "abcdef":
+            failed(tenant, "shop.sync")
 
         alert = alerts(staff)["failures_rising"]
 
@@ -239,7 +240,7 @@ class TestFigures:
             "no_worker",
             "expired_leases",
             "runs_poisoned",
-            *(["failures_rising"] if minutes == 1 else []),
+            *(["runs_failing"] if minutes == 1 else []),
         }
         assert {alert.kind for alert in response.context["alerts"]} == kinds
         assert [tiles(response)[name].value for name in ("running", "failed")] == ["4", "170"]
@@ -322,7 +323,7 @@ class TestFigures:
         response = dashboard(staff)
 
         chart, table = response.context["activity"]["charts"][1], section(response, "failures")
-        assert (chart.value, chart.note) == ("700", "0 for good (0.00 %)")
+        assert (chart.value, chart.note) == ("700", "0 permanent (0.00 %)")
         assert table.text.endswith("sync TimeoutError 2 retrying 700 failed attempts")
         assert len(listed(staff, chart.url)) == len(listed(staff, table.links[-1])) == 2
 
@@ -367,12 +368,12 @@ class TestCharts:
         hour, day = (dashboard(staff, f"?period={name}") for name in ("hour", "day"))
 
         assert [(chart.value, chart.note) for chart in hour.context["activity"]["charts"]] == [
-            ("1,200", "20 a minute on average"),
+            ("1,200", f"last minute: {hour.context['activity']['rows'][1][2]} started"),
             ("1", "25.00 % of finished runs"),
             ("250 ms", "on average, at most 1.5 min"),
         ]
         assert [chart.value for chart in day.context["activity"]["charts"]] == ["1,500", "1", "2 s"]
-        assert re.search(r"\d\d:\d\d 1,200 [01] 0 250 ms 1.5 min", section(hour, "activity").text)
+        assert re.search(r"\d\d:\d\d - 1,200 [01] 0 250 ms 1.5 min", section(hour, "activity").text)
 
     def test_a_bar_is_as_high_as_its_axis_says(self, staff: Client) -> None:
         activity.record(activity.Tally(starts=30), age=timedelta(minutes=10))

@@ -7,7 +7,7 @@ import pytest
 
 from tenantfair import monitoring, policy, runs
 from tenantfair.models import Partition, Run
-from tenantfair.monitoring import Thresholds, activity, retries
+from tenantfair.monitoring import Thresholds, activity, findings, retries
 from tenantfair.monitoring.findings import failures
 from tenantfair.testing import drain
 from tests.support.factories import claim
@@ -26,8 +26,23 @@ def worker(db):
     policy.put_override("acme", 10)
 
 
-def found(**arguments):
-    return {problem.kind: problem for problem in monitoring.problems(**arguments)}
+@pytest.fixture
+def one_run_loops(monkeypatch):
+    """Let a single run be a loop, for the tests of what counts as one."""
+    monkeypatch.setattr(failures, "_ENDLESS", 4)
+
+
+def found(figures=None, thresholds=None):
+    return {
+        each.kind: each
+        for each in findings.find(figures or monitoring.read(), thresholds, findings.PROBLEM_KINDS)
+    }
+
+
+def levels():
+    """Return the kinds of the problems, and the kind and tenant of each warning."""
+    warnings = [(each.kind, each.scope_key) for each in monitoring.warnings()]
+    return [each.kind for each in monitoring.problems()], warnings
 
 
 def of_tenant(tenant):
@@ -36,7 +51,7 @@ def of_tenant(tenant):
 
 def fail(minutes_ago, tenant="acme", **columns):
     for minutes in minutes_ago:
-        add_runs(tenant, 1, "failed", finished_at=ago(60 * minutes), errors=ERRORS, **columns)
+        add_runs([tenant], 1, "failed", finished_at=ago(60 * minutes), errors=ERRORS, **columns)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +100,7 @@ def test_completed_runs_count_after_they_were_pruned():
     fail([0] * 5)
     activity.record(activity.Tally(completed=1000))
 
-    assert not found()
+    assert not monitoring.problems()
 
 
 def test_more_failures_than_are_examined_are_compared_with_their_own_time(monkeypatch):
@@ -97,7 +112,7 @@ def test_more_failures_than_are_examined_are_compared_with_their_own_time(monkey
 
 
 def test_a_retry_that_completes_ends_the_problem_at_once():
-    fail([0] * 6)
+    fail([0] * 6, tenant=None)
     activity.record(activity.Tally(failures=Counter({("tests.support.tasks.add", "builtins.OSError"): 6})))
     assert found().keys() == {"failures_rising", "runs_failing"}
 
@@ -124,6 +139,7 @@ def test_a_retry_that_completes_ends_the_problem_at_once():
         ("completed", {"failures": 4}, None),
     ],
 )
+@pytest.mark.usefixtures("one_run_loops")
 def test_a_run_that_gets_nowhere_is_a_problem_until_it_ends(state, columns, kind):
     add_runs("acme", 1, state, errors=ERRORS, **columns)
 
@@ -138,6 +154,7 @@ def test_a_run_that_gets_nowhere_is_a_problem_until_it_ends(state, columns, kind
         assert not found()
 
 
+@pytest.mark.usefixtures("one_run_loops")
 def test_a_loop_is_found_behind_any_number_of_other_runs(monkeypatch):
     monkeypatch.setattr(retries, "REPEATING_PER_PAGE", 3)
     add_runs("aaa", 10, "scheduled", failures=1)
@@ -155,6 +172,7 @@ def test_a_loop_is_found_behind_any_number_of_other_runs(monkeypatch):
         ({"failures": 4, "past_failures": 4}, {"failures": 4}, "retry_loop"),
     ],
 )
+@pytest.mark.usefixtures("one_run_loops")
 def test_one_tenants_repeating_runs_do_not_hide_anothers(flood, columns, kind):
     add_runs("aaa", 600, "scheduled", **flood)
     add_runs("zzz", 1, "scheduled", **columns)
@@ -185,6 +203,7 @@ def attempt(outcome, times):
         pytest.param([(fails, 4), (runs.Yielded, 1), (fails, 4)], True, id="yielded, and loops again"),
     ],
 )
+@pytest.mark.usefixtures("one_run_loops")
 def test_a_loop_is_told_from_a_run_that_goes_on(history, is_loop):
     add_runs("acme", retry_limit=100)
     for outcome, times in history:
@@ -195,6 +214,7 @@ def test_a_loop_is_told_from_a_run_that_goes_on(history, is_loop):
     assert ("retry_loop" in found()) == is_loop
 
 
+@pytest.mark.usefixtures("one_run_loops")
 def test_a_checkpoint_ends_a_loop_until_the_next_failure():
     add_runs("acme", retry_limit=100)
     attempt(fails, 4)
@@ -208,6 +228,7 @@ def test_a_checkpoint_ends_a_loop_until_the_next_failure():
     assert found().keys() == {"retry_loop"}
 
 
+@pytest.mark.usefixtures("one_run_loops")
 def test_a_loop_that_goes_on_after_an_operators_retry_is_found_again():
     add_runs("acme", retry_limit=100)
     attempt(fails, 6)
@@ -273,3 +294,53 @@ def test_among_some_tenants_a_busy_one_does_not_hide_one_whose_runs_all_fail():
     fail([0] * 5, tenant="globex")
 
     assert found(figures=monitoring.read(among=Partition.objects.all()))["runs_failing"].scope_key == "globex"
+
+
+FAILING = (["failures_rising", "runs_failing"], [])
+
+
+@pytest.mark.parametrize(
+    ("failed", "expected"),
+    [
+        ({"acme": 30}, ([], [("runs_failing", "acme")])),
+        ({"acme": 30, "globex": 4}, ([], [("runs_failing", "acme")])),
+        ({"acme": 30, "globex": 5}, FAILING),
+        (dict.fromkeys("abcdef", 1), FAILING),
+        ({None: 5}, FAILING),
+    ],
+)
+def test_failures_are_a_problem_only_if_they_are_one_without_the_worst_tenant(failed, expected):
+    for tenant, number in failed.items():
+        fail([0] * number, tenant)
+
+    assert levels() == expected
+
+
+@pytest.mark.parametrize(("completed", "is_problem"), [(0, True), (100, False)])
+def test_the_other_tenants_are_judged_behind_one_tenants_flood_of_failures(
+    monkeypatch, completed, is_problem
+):
+    monkeypatch.setattr(failures, "EXAMINED", 10)
+    fail([1] * 5, "globex")
+    add_runs("globex", completed, "completed", finished_at=ago(30))
+    add_runs("acme", 120, "failed", finished_at=ago(0))
+
+    assert levels() == ((["runs_failing"], []) if is_problem else ([], [("runs_failing", "acme")]))
+
+
+@pytest.mark.parametrize(
+    ("tenants", "in_a_row", "completed", "expected"),
+    [
+        ("abcd", 24, 0, ([], [])),
+        ("a", 25, 0, ([], [("retry_loop", "a")])),
+        ("aaaaaaaab", 4, 0, ([], [("retry_loop", "a")])),
+        ("abcdef", 4, 0, (["retry_loop"], [])),
+        ("abcdef", 4, 100, ([], [("retry_loop", None)])),
+        ([None] * 5, 4, 0, (["retry_loop"], [])),
+    ],
+)
+def test_a_loop_is_a_problem_only_if_it_is_widespread(tenants, in_a_row, completed, expected):
+    add_runs(list(tenants), 1, "scheduled", failures=in_a_row)
+    add_runs("acme", completed, "completed", finished_at=ago(0))
+
+    assert levels() == expected

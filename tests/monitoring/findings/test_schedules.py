@@ -81,12 +81,13 @@ def test_an_entry_that_the_workers_lack_is_a_warning(entry):
     assert not found(monitoring.warnings)
 
 
-def test_a_row_whose_task_is_gone_is_a_problem_of_its_tenant_until_it_is_mended():
+def test_a_row_whose_task_is_gone_is_a_warning_about_its_tenant_until_it_is_fixed():
     add_runs(["acme", "globex"], 1, "scheduled")
     gone = row(task="shop.gone")
     fire_due(using="default")
 
-    problem = found()["schedule_not_firing"]
+    assert not found()
+    problem = found(monitoring.warnings)["schedule_not_firing"]
     assert (problem.pk, "cannot be imported" in problem.error, "acme" in problem.message) == (
         gone.pk,
         True,
@@ -96,7 +97,7 @@ def test_a_row_whose_task_is_gone_is_a_problem_of_its_tenant_until_it_is_mended(
 
     gone.task = ADD
     gone.save()
-    assert not found()
+    assert not found() | found(monitoring.warnings)
 
 
 def test_an_overdue_tick_is_a_problem_unless_no_worker_is_alive():
@@ -114,26 +115,26 @@ def test_a_tick_that_a_quota_kept_out_is_a_warning():
     assert "backlog was full" in found(monitoring.warnings)["schedule_skipping"].message
 
 
-def test_a_daily_row_whose_run_failed_is_a_problem_until_a_run_completes():
+def test_a_daily_row_whose_run_failed_is_a_warning_until_a_run_completes():
     row(open_from=ago(2 * 86_400), check_at=ago(60))
     fire_due(using="default")
     errors = [{"exception_class_path": "builtins.OSError", "traceback": ""}]
     Run.objects.update(status="failed", wake_at=None, finished_at=ago(20 * 3600), errors=errors)
-    assert found()["schedule_failing"].error == "builtins.OSError"
+    assert found(monitoring.warnings)["schedule_failing"].error == "builtins.OSError"
 
     runs.retry(Run.objects.get().run_id)
     drain()
 
-    assert not found()
+    assert not found() | found(monitoring.warnings)
 
 
 def test_a_run_that_has_absorbed_several_ticks_counts_once():
     earlier, latest = run_in("completed", tick=ago(600)), run_in("scheduled", failures=1, tick=ago(300))
     row(last_runs=[str(run.run_id) for run in (latest, latest, latest, earlier)])
-    assert not found()
+    assert not found() | found(monitoring.warnings)
 
     Run.objects.filter(pk=earlier.pk).update(status="failed")
-    assert found().keys() == {"schedule_failing"}
+    assert found(monitoring.warnings).keys() == {"schedule_failing"}
 
 
 def test_a_role_that_may_not_read_them_is_told_so():
@@ -145,3 +146,10 @@ def test_a_role_that_may_not_read_them_is_told_so():
         cursor.execute("SET LOCAL ROLE schedule_reader")
 
     assert (found().keys(), found(monitoring.warnings).keys()) == (set(), {"schedules_unchecked"})
+
+
+def test_broken_rows_of_two_tenants_are_a_problem():
+    for tenant in ("acme", "globex"):
+        row(tenant=tenant, last_error="broken", last_runs=[str(run_in("failed").run_id)])
+
+    assert found().keys() == {"schedule_not_firing", "schedule_failing"}

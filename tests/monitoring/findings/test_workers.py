@@ -140,3 +140,40 @@ def test_only_the_given_kinds_are_looked_for():
     assert [problem.kind for problem in monitoring.problems(kinds=["stalled", "slow_run"])] == ["stalled"]
     with pytest.raises(InvalidOption, match="stall'"):
         monitoring.problems(kinds=["stall"])
+
+
+def running(tenants, seconds, **columns):
+    add_runs(list(tenants), 1, "claimed", claimed_at=ago(-600), last_attempted_at=ago(seconds), **columns)
+
+
+@pytest.mark.parametrize(("busy", "waiting", "expected"), [(4, 1, []), (3, 9, []), (3, 1, ["stalled"])])
+def test_waiting_for_a_turn_while_others_start_is_no_stall(busy, waiting, expected):
+    report_worker(busy=busy)
+    running("abcd"[:busy], 0)
+    add_runs([f"tenant-{number}" for number in range(waiting)], wake_at=ago(600))
+
+    assert kinds() == expected
+
+
+def test_starts_on_other_workers_do_not_hide_a_stall_or_its_cause():
+    for queue in ("default", "mail"):
+        report_worker(busy=4, queues=[queue])
+    running("aaaa", 0)
+    running("bbbc", 600, queue_name="mail", task_path="shop.mail")
+    add_runs("quiet", wake_at=ago(300), queue_name="mail")
+
+    assert [(each.kind, each.held_by, each.task_path) for each in monitoring.problems()] == [
+        ("stalled", "b", "shop.mail")
+    ]
+
+
+@pytest.mark.parametrize(
+    ("tenants", "minutes", "expected"),
+    [("abcd", 10, []), ("abcd", 40, ["stalled"]), ("aaaa", 40, []), ([None] * 4, 40, ["stalled"])],
+)
+def test_tenants_that_hold_the_threads_are_stalled_once_all_runs_are_slow(tenants, minutes, expected):
+    report_worker(busy=4)
+    running(tenants, 60 * minutes)
+    add_runs(list(tenants), wake_at=ago(300))
+
+    assert kinds() == expected

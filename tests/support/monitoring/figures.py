@@ -3,10 +3,12 @@
 from datetime import timedelta
 
 from django.db import connection
+from django.db.models.functions import Now
 from django.utils import timezone
 
 from tenantfair import monitoring
-from tenantfair.models import Run
+from tenantfair.models import Run, Survey
+from tenantfair.monitoring import survey
 from tests.support.factories import RunFactory
 
 
@@ -32,3 +34,19 @@ def waits_by_cause():
         cause: (wait.scope_key, wait.wait // timedelta(minutes=1))
         for cause, wait in monitoring.worst_waits().items()
     }
+
+
+def take_a_pass():
+    """Take the steps of one pass of the survey without the rests, and return their number."""
+    for steps in range(1, 50):
+        Survey.objects.update(next_step_at=Now())
+        survey.step("default")
+        if not Survey.objects.get().current:
+            return steps
+    raise AssertionError("the pass does not end")
+
+
+def were_due(numbers):
+    """Store the survey's counts of due runs, one a minute up to a minute ago."""
+    history = [(ago(60 * (len(numbers) - place)).timestamp(), due) for place, due in enumerate(numbers)]
+    Survey.objects.update_or_create(defaults={"backlog": {"history": history}})

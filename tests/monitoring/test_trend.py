@@ -1,0 +1,82 @@
+"""Overload is told from an import, and the dashboard shows arrivals and the time to drain."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from tenantfair import monitoring, policy
+from tenantfair.monitoring import activity
+from tenantfair.monitoring.backlog import Backlog
+from tenantfair.monitoring.trend import Trend
+from tests.support.admin_pages import DASHBOARD_URL, page_of
+from tests.support.factories import claim, policy_in_force, worker_status
+from tests.support.monitoring.figures import add_runs, ago, take_a_pass, were_due
+
+
+def trend(numbers, age=0):
+    return Trend([(60 * minute, due) for minute, due in enumerate(numbers)], 60 * (len(numbers) - 1) + age)
+
+
+@pytest.mark.parametrize(
+    ("numbers", "growth", "is_shrinking", "minutes_left"),
+    [
+        pytest.param([], 0, False, None, id="never counted"),
+        pytest.param(range(0, 330, 30), 30, False, None, id="overload"),
+        pytest.param(range(0, 150, 30), 0, False, None, id="too short to tell"),
+        pytest.param(range(11), 0, False, None, id="too small to tell"),
+        pytest.param([*range(6), *range(5000, 5005)], 0, False, None, id="one jump"),
+        pytest.param([0] * 8 + [5000, 4900, 4800], 0, False, 48, id="a new import"),
+        pytest.param(range(5000, 3900, -100), 0, True, 40, id="an older import"),
+        pytest.param([500] * 11, 0, False, None, id="standing"),
+    ],
+)
+def test_the_trend_of_a_backlog(numbers, growth, is_shrinking, minutes_left):
+    found, stale = trend(numbers), trend(numbers, age=3600)
+
+    assert (found.growth, found.is_shrinking) == (growth, is_shrinking)
+    assert found.time_to_drain == (minutes_left and timedelta(minutes=minutes_left))
+    assert (stale.growth, stale.is_shrinking, stale.time_to_drain) == (0, False, None)
+
+
+def test_arrivals_are_the_starts_plus_the_growth():
+    minutes = [datetime.fromtimestamp(60 * minute, UTC) for minute in (-5, 0, 1, 2, 60)]
+
+    assert [trend([0, 100, 80, 0]).arrivals(at, 60, 30) for at in minutes] == [None, 130, 10, 0, None]
+
+
+def test_the_history_covers_a_day_and_stays_small():
+    backlog = Backlog()
+    for second in range(0, 100_000, 45):
+        backlog.remember(second, 1)
+
+    assert len(backlog.history) < 120
+    assert 86_400 < second - backlog.history[0][0] <= 90_000
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize("use_tz", [True, False])
+def test_the_dashboard_shows_arrivals_and_the_time_to_drain(admin_client, settings, use_tz):
+    settings.USE_TZ, settings.TIME_ZONE = use_tz, "Asia/Tokyo"
+    policy_in_force()
+    add_runs("acme", 24)
+    were_due(range(44, 24, -2))
+    take_a_pass()
+    activity.record(activity.Tally(starts=30), age=timedelta(minutes=5))
+
+    response = admin_client.get(DASHBOARD_URL)
+
+    assert "Due 24 drains in about 12 min" in page_of(response).text
+    assert ("28", "30") in [row[1:3] for row in response.context["activity"]["rows"]]
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize(("options", "cause"), [({}, "at_cap"), ({"rate": "1/h"}, "rate_limited")])
+def test_a_backlog_that_grows_at_a_limit_does_not_ask_for_workers(options, cause):
+    policy_in_force()
+    worker_status(threads=20)
+    policy.configure("acme", weight=2, **options)
+    add_runs("acme", 50, wake_at=ago(200))
+    claim(20)
+    were_due(range(0, 40, 4))
+
+    assert [(each.kind, each.wait.cause) for each in monitoring.warnings()] == [("long_at_cap", cause)]

@@ -180,9 +180,11 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             context |= group_links(self, request, obj)
             context["summary"] = summary(access, obj)
             context["pause_action"] = self._pause_action(request, obj)
-            for name in _REPLACED_BY_BUTTON.get(context["pause_action"], ()):
-                if not context.get("is_popup") and (field := context["adminform"].form.fields.get(name)):
-                    field.widget = HiddenInput()
+            form = context["adminform"].form
+            for name in form.fields.keys() & _REPLACED_BY_BUTTON.get(context["pause_action"], ()):
+                # After a conflict, a hidden value would undo the other person's pause.
+                if not context.get("is_popup") and not (form.is_bound and name in form.changed_data):
+                    form.fields[name].widget = HiddenInput()
             context["longest_reason"] = LONGEST_REASON
             context["removal_url"] = removal_url(self, request, obj.scope_key)
             context["history"] = tenant_history(access, obj.scope_key)

@@ -139,3 +139,12 @@ def test_a_tenants_page_has_one_pause_control_and_saving_keeps_the_pause(ada, is
     assert ada.post(partition_url("acme"), page_of(shown).fields | {"weight": 3}).status_code == 302
 
     assert (policy.inspect("acme").weight, policy.inspect("acme").paused) == (3, is_paused)
+
+
+def test_a_form_that_would_undo_a_newer_pause_shows_its_checkbox(ada):
+    run_in("queued")
+    fields = page_of(ada.get(partition_url("acme"))).fields
+    policy.pause("acme")
+
+    assert 'type="checkbox" name="paused"' in ada.post(partition_url("acme"), fields | {"weight": 3}).text
+    assert policy.inspect("acme").paused

@@ -188,7 +188,7 @@ def test_is_throughput_normal(operator, page):
     def starts():
         chart = page.locator(".tenantfair-chart-starts")
         expect(chart.get_by_role("img")).to_be_visible()
-        expect(chart).to_contain_text("a minute on average")
+        expect(chart).to_contain_text(re.compile(r"last (minute|half hour): [\d,]+ started, [\d,]+ arrived"))
         return int(chart.locator("strong").inner_text().replace(",", ""))
 
     in_the_hour = starts()

@@ -130,7 +130,7 @@ def test_older_failures_are_one_link_away(reader, monkeypatch):
 
 
 def test_a_list_that_looked_at_only_some_runs_says_so(reader, monkeypatch):
-    for number in range(3):
+    for number in range(5):
         run_in("queued", wake_at=ago(minutes=9 - number), queue_name=f"q{number}")
 
     assert INCOMPLETE not in page_of(show(reader, state="due", queue="q2")).text

@@ -33,9 +33,16 @@ def scarce(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 
 def live_workers(using: str) -> list[WorkerSize]:
-    """Return the sizes of the workers that have reported lately."""
-    rows = WorkerStatus.objects.using(using).live().values_list("worker_id", "threads")
-    return [WorkerSize(*row) for row in rows]
+    """Return the sizes of the workers that have reported lately, without those that were just killed."""
+    rows = WorkerStatus.objects.using(using).live().order_by("started_at")
+    # A replacement with a fixed id takes the place of its predecessor.
+    threads = {(name, host): size for name, host, size in rows.values_list("worker_id", "host", "threads")}
+    sizes = [WorkerSize(name, size) for (name, _), size in threads.items()]
+    if len(sizes) < 2:
+        return sizes
+    connected = Database(using).rows("connected_workers", {"workers": [each.worker_id for each in sizes]})
+    # If no worker has a session under its name, as behind some poolers, the names tell nothing.
+    return [each for each in sizes if (each.worker_id,) in connected] or sizes
 
 
 def shortage(workers: Sequence[WorkerSize], using: str) -> Problem | None:

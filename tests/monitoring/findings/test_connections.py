@@ -10,6 +10,7 @@ from django.utils import timezone
 from tenantfair import monitoring
 from tenantfair.db import Database
 from tenantfair.monitoring.findings import connections
+from tests.support.db.rows import connect
 from tests.support.monitoring.worker_rows import report_worker
 
 pytestmark = pytest.mark.django_db
@@ -58,3 +59,12 @@ def test_behind_a_pooler_only_the_sessions_in_use_count(allowed, monkeypatch):
 
     monkeypatch.setattr(connections, "_MOST_PERCENT", 0)
     assert connections.shortage([], "default").message.startswith("Connections in use: ")
+
+
+@pytest.mark.parametrize("killed", ["another id", "successor"])
+def test_a_worker_that_was_just_killed_does_not_count_beside_its_successor(killed):
+    report_worker(worker_id=killed, threads=5, started_at=timezone.now() - timedelta(hours=1))
+    report_worker(worker_id="successor", threads=6)
+
+    with connect(application_name="successor"):
+        assert connections.live_workers("default") == [connections.WorkerSize("successor", 6)]

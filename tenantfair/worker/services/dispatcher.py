@@ -61,7 +61,7 @@ _LONGEST_BACKOFF: Final = 10.0
 # How often a sleeping dispatcher updates its health time.
 _BEAT_SECONDS: Final = 5.0
 _ALARM_SECONDS: Final = 5.0
-# Refusals that synchronizing the policy with the settings can mend or explain.
+# Refusals that synchronizing the policy with the settings can fix or explain.
 _POLICY_REASONS: Final = frozenset({"not_initialized", "inactive_engine", "malformed_policy"})
 
 # The dispatchers of one process check and claim one after the other, by alias. Woken together, they would

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Final, TypeAlias
 
 from django.db import transaction
@@ -18,6 +18,8 @@ from tenantfair.doctor.identities import identities_behind
 from tenantfair.doctor.kinds import KINDS, MISFITS, UNCLAIMABLE, Severity
 from tenantfair.execution.resolve import UnknownTask, resolve
 from tenantfair.models import Partition, Run
+from tenantfair.monitoring import Figures, Thresholds
+from tenantfair.monitoring.findings.workers import stalls
 from tenantfair.policy.options import CONFIGURED
 from tenantfair.runs.capacity import read_capacity
 from tenantfair.sql import manifest
@@ -108,6 +110,9 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
                 params |= _from_workers(database)
                 for name in ("doctor_debt", "doctor_progress"):
                     observations += database.rows(name, params)
+                others = [each for each in observations if each[0] != "stalled"]
+                if others != observations and _only_wait_for_turns(database, params["stalled_after"]):
+                    observations = others
             tasks = database.rows("doctor_tasks", {"most_tasks": MOST_TASKS})
             tenants = _resident_tenants(database.alias)
     # These two checks run the project's code, so they come after the transaction.
@@ -129,6 +134,15 @@ def _from_workers(database: Database) -> dict[str, list[str]]:
         ),
         "served": [key for key, queue in lanes if capacity.cause(queue, key) == "workers_full"],
     }
+
+
+def _only_wait_for_turns(database: Database, seconds: float) -> bool:
+    """Return whether workers run and the health check, which has the rule for turns, finds no stall."""
+    figures = Figures(database.alias)
+    if not (database.value("may_read_workers") and "tenantfair_survey" in figures.readable):
+        return False
+    thresholds = Thresholds(max_stall=timedelta(seconds=seconds))
+    return bool(figures.capacity.workers and figures.waits()) and not any(stalls(figures, thresholds))
 
 
 def changed_functions(database: Database) -> list[str]:

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from tenantfair import monitoring, policy
+from tenantfair import doctor, monitoring, policy
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.monitoring import Thresholds, activity
@@ -147,12 +147,14 @@ def running(tenants, seconds, **columns):
 
 
 @pytest.mark.parametrize(("busy", "waiting", "expected"), [(4, 1, []), (3, 9, []), (3, 1, ["stalled"])])
+@pytest.mark.django_db(transaction=True)
 def test_waiting_for_a_turn_while_others_start_is_no_stall(busy, waiting, expected):
     report_worker(busy=busy)
     running("abcd"[:busy], 0)
     add_runs([f"tenant-{number}" for number in range(waiting)], wake_at=ago(600))
 
     assert kinds() == expected
+    assert [each.id for each in doctor.examine().findings if each.id == "stalled"] == expected
 
 
 def test_starts_on_other_workers_do_not_hide_a_stall_or_its_cause():

@@ -9,10 +9,13 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Final, Literal, NamedTuple
 
+from django.db.models import Count
+
 from tenantfair.db import Database
 from tenantfair.db.plans import without_sorts
-from tenantfair.models import Survey
+from tenantfair.models import Run, Survey
 from tenantfair.quantities import DAY, HOUR
+from tenantfair.runs.states import IS_RETRYING
 
 RUNS_PER_STEP: Final = 20_000
 # Bounds the stored row, however many tasks and queues there are.
@@ -42,23 +45,27 @@ class Backlog:
     began_at: float = 0.0
     after: list[int] | None = None
     total: int = 0
+    current_retrying: int = 0
     current: _Groups = field(default_factory=dict)
-    # The groups of the last whole count.
+    # The retrying runs and the groups of the last whole count.
+    retrying: int = 0
     finished: _Groups = field(default_factory=dict)
     # Pairs of time and total, the oldest first.
     history: list[tuple[float, int]] = field(default_factory=list)
 
+    def is_recent(self, now: datetime) -> bool:
+        """Return whether there is a whole count that is not too old."""
+        return bool(self.history) and now.timestamp() - self.history[-1][0] <= _LIFETIME
+
     def groups(self, by: Column, now: datetime) -> dict[str, DueRuns]:
         """Return the due runs of each task or queue at the last count, unless that is too old."""
-        if not self.history or now.timestamp() - self.history[-1][0] > _LIFETIME:
-            return {}
-        stored = self.finished.get(by, {})
+        stored = self.finished.get(by, {}) if self.is_recent(now) else {}
         return {name: DueRuns(number, _time(due), pk) for name, (number, due, pk) in stored.items()}
 
     def step(self, now: datetime, using: str) -> bool:
         """Count the next due runs, and return whether they were the last."""
         if self.after is None:
-            self.began_at, self.total = now.timestamp(), 0
+            self.began_at, self.total, self.current_retrying = now.timestamp(), 0, 0
         params = {
             "until": datetime.fromtimestamp(self.began_at, UTC),
             "after_time": _time(self.after[0]) if self.after else datetime.min.replace(tzinfo=UTC),
@@ -67,8 +74,12 @@ class Backlog:
         }
         with without_sorts(using):
             rows = Database(using).rows("count_due_page", params)
+        tried = [pk for *_, ids, _ in rows for pk in ids or ()]
+        self.current_retrying += (
+            Run.objects.using(using).filter(pk__in=tried).aggregate(n=Count("pk", filter=IS_RETRYING))["n"]
+        )
         before = self.total
-        for task_path, queue_name, number, first, _ in rows:
+        for task_path, queue_name, number, first, *_ in rows:
             self.total += number
             self._add("task_path", task_path, number, first)
             self._add("queue_name", queue_name, number, first)
@@ -76,6 +87,7 @@ class Backlog:
             self.after = max(last for *_, last in rows)
             return False
         self.after, self.current, self.finished = None, {}, self.current
+        self.retrying = self.current_retrying
         self.remember(self.began_at, self.total)
         return True
 

@@ -20,7 +20,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition, Run, Schedule, Survey, WorkerStatus
 from tenantfair.models.runs import lease_has_expired
-from tenantfair.monitoring.backlog import read_backlog
+from tenantfair.monitoring.backlog import Backlog, read_backlog
 from tenantfair.monitoring.loads import MEASURES, STATES, Count, Measure, TenantLoad, Wait, measure
 from tenantfair.monitoring.retries import Retries, read_retries
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
@@ -137,6 +137,19 @@ class Figures:
         """The retrying runs."""
         return read_retries(self.runs)
 
+    @property
+    def retrying(self) -> Count:
+        """The number of retrying runs. Behind a flood, the due ones are those of the last survey."""
+        seen, scheduled = self.retries.count, self.retries.scheduled
+        is_known = scheduled is not None and self.among_runs is None and self._backlog.is_recent(self.now)
+        if seen.is_exact or not is_known:
+            return seen
+        return Count(max(seen.value, self._backlog.retrying + (scheduled or 0)), "surveyed")
+
+    @cached_property
+    def _backlog(self) -> Backlog:
+        return read_backlog(self.using) if self.among is None else Backlog()
+
     @cached_property
     def running(self) -> list[Running]:
         """The first `LIVE_ROWS` claimed runs by tenant, sorted so that the longest running comes first."""
@@ -153,7 +166,7 @@ class Figures:
     def trend(self) -> Trend:
         """How the number of due runs has changed. It is known only for the whole domain."""
         now = self.now.timestamp()
-        counts = [] if self.among is not None else read_backlog(self.using).history
+        counts = self._backlog.history
         if counts and self.totals.due.is_exact:
             counts = [*counts, (now, self.totals.due.value)]
         return Trend(counts, now)

@@ -38,6 +38,8 @@ class Retries:
     # By task: their failed attempts, and the primary key of one of them.
     attempts: Counter[str]
     examples: Mapping[str, int]
+    # Those that are not due yet, or None if not all scheduled runs were examined.
+    scheduled: int | None = None
 
 
 def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:
@@ -59,6 +61,7 @@ def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:
     )
     with index_scans_only(runs.db):
         rows: list[Any] = list(first.union(*others, all=True))
+        scheduled = [row["task"] is not None for row in rows if row["part"] == "scheduled"]
         is_exact = all(seen <= WINDOW for seen in Counter(row["part"] for row in rows).values())
         if not is_exact:
             # The findings name these runs, so no backlog may hide them from the count.
@@ -75,6 +78,7 @@ def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:
         not_importable=Counter(row["missing"] for row in found if row["missing"]),
         attempts=failed,
         examples={row["task"]: row["pk"] for row in found},
+        scheduled=sum(scheduled) if len(scheduled) <= WINDOW else None,
     )
 
 

@@ -133,11 +133,11 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
 
 
 def _retrying(figures: Figures, links: Links) -> Tile:
-    count = figures.retries.count
-    value, detail = number(count), [_("among the due and scheduled")] if count else []
-    if not count and not count.is_exact:
-        value, detail = "0", [_("among the runs that are due first")]
-    return Tile(_("retrying"), value, links.runs(state="retrying"), detail, is_bad=bool(count))
+    count = figures.retrying
+    detail = [_("among the due and scheduled")] if count else []
+    if not count and count.kind == "at_least":
+        detail = [_("among the runs that are due first")]
+    return Tile(_("retrying"), number(count or 0), links.runs(state="retrying"), detail, is_bad=bool(count))
 
 
 def _failed(count: Count, links: Links, details: list[str]) -> Tile:

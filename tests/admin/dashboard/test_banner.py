@@ -11,11 +11,11 @@ from django.urls import reverse
 
 from tenantfair import audit, monitoring, policy
 from tenantfair.models import AuditEntry, Batch, PeriodicTask
-from tenantfair.monitoring import prometheus, retries
+from tenantfair.monitoring import backlog, prometheus, retries
 from tenantfair.runs.outcomes import EXPIRY_ERROR
 from tests.support.admin_pages import DASHBOARD_URL, page_of, person
 from tests.support.factories import policy_in_force, worker_status
-from tests.support.monitoring.figures import add_runs, ago
+from tests.support.monitoring.figures import add_runs, ago, take_a_pass
 
 pytestmark = pytest.mark.django_db
 
@@ -156,6 +156,21 @@ def test_behind_a_backlog_the_tile_says_which_runs_it_has_examined(admin_client,
     text = page_of(admin_client.get(DASHBOARD_URL)).text
     assert "1 unfinished run has failed four times" in text
     assert "Retrying 1+" in text
+
+
+def test_the_survey_counts_the_retrying_runs_behind_a_backlog(admin_client, monkeypatch):
+    monkeypatch.setattr(retries, "WINDOW", 2)
+    monkeypatch.setattr(backlog, "RUNS_PER_STEP", 3)
+    add_runs("acme", 4, wake_at=ago(60))
+    take_a_pass()
+    assert "Retrying 0 Failed" in page_of(admin_client.get(DASHBOARD_URL)).text
+
+    add_runs("globex", 5, failures=1, wake_at=ago(30))
+    add_runs("globex", 1, failures=1, wake_at=ago(-600))
+    add_runs("globex", 1, failures=1, past_failures=1, wake_at=ago(30))
+    for _ in range(2):
+        take_a_pass()
+    assert "Retrying ~6" in page_of(admin_client.get(DASHBOARD_URL)).text
 
 
 def test_behind_a_backlog_the_tenants_page_says_the_same(admin_client, monkeypatch):

@@ -397,6 +397,9 @@ CREATE FUNCTION trap(numeric, integer) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN PERFORM trapped(); RETURN $1 = $2::numeric; END $$;
 CREATE FUNCTION trap(oid, regclass) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN PERFORM trapped(); RETURN $1 <> $2::oid; END $$;
+CREATE FUNCTION trap(jsonb, varchar) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN PERFORM trapped(); RETURN $1 ? $2::text; END $$;
+CREATE OPERATOR ? (LEFTARG = jsonb, RIGHTARG = varchar, FUNCTION = trap);
 CREATE OPERATOR = (LEFTARG = varchar, RIGHTARG = varchar, FUNCTION = trap);
 CREATE OPERATOR = (LEFTARG = numeric, RIGHTARG = integer, FUNCTION = trap);
 CREATE OPERATOR <> (LEFTARG = oid, RIGHTARG = regclass, FUNCTION = trap);

@@ -66,7 +66,8 @@ BEGIN
                         count(run.claim_token) FILTER (WHERE was.tenant_admitted_at IS NULL),
                         count(run.claim_token) FILTER (WHERE was.tenant_admitted_at IS NULL AND run.is_late),
                         count(run.claim_token) FILTER (
-                            WHERE run.is_late IS NOT TRUE AND NOT (SELECT tenantfair_paused_tasks()) ? was.task_path
+                            WHERE run.is_late IS NOT TRUE
+                                AND NOT (SELECT paused_tasks FROM tenantfair_policy WHERE id = 1) ? was.task_path::text
                         )
                     ) AS data,
                     min(run.ordinal) AS first

@@ -98,9 +98,8 @@ INSTALLED_BY: Final = {
         "tenantfair_aside.v1",
         "tenantfair_pause_end.v1",
     ),
-    "0014_functions_fits_0013": (
+    "0014_fields_fits_0013": (
         "tenantfair_stage_due_at.v1",
-        "tenantfair_insert_stage.v2",
         "tenantfair_queue_limits.v1",
         "tenantfair_queue_allowance.v1",
         "tenantfair_queue_set.v1",
@@ -111,6 +110,9 @@ INSTALLED_BY: Final = {
         "tenantfair_queue_outlook.v1",
         "tenantfair_next_queue_resume.v1",
         "tenantfair_queues_changed.v1",
+    ),
+    "0015_functions_fits_0013": (
+        "tenantfair_insert_stage.v2",
         "tenantfair_claim_queues.v2",
         "tenantfair_queue_head.v2",
         "tenantfair_tenant_candidates.v3",

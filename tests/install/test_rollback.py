@@ -1,12 +1,15 @@
 """The last release starts and works on today's schema, so that the code alone can be rolled back."""
 
 import pytest
+from django.db import connection, connections, transaction
 from django.db.models.functions import Now
 
+from tenantfair import claim, policy
 from tenantfair.models import Run
 from tests.install.sites import running_site, without_additions
-from tests.support.db.domains import scratch_alias
+from tests.support.db.domains import migrate, scratch_alias
 from tests.support.db.snapshot import dump
+from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread, until_someone_waits_for
 from tests.support.releases import LAST_RELEASE, LAST_SITE
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
@@ -75,6 +78,24 @@ def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, n
     new("succeed", "migrate --check")
     new("finish", sent)
     new("succeed", "tenantfair_doctor")
+
+
+def test_a_poll_that_waits_for_the_reverse_of_a_migration_succeeds(alias):
+    migrate(alias)
+    policy.synchronize(using=alias)
+    Run.objects.using(alias).create(tenant_id="a", task_path="shop.task", wake_at=Now())
+    connection.ensure_connection()
+
+    def check():
+        connections[alias].connect()
+        return claim.next_claim_in(using=alias)
+
+    for target in ("0014", "0013"):
+        with transaction.atomic(alias):
+            migrate(alias, target)
+            poll = in_django_thread(check)
+            until_someone_waits_for(connections[alias].connection, connection.connection)
+        assert poll.result(LONGEST_WAIT_SECONDS) == 0
 
 
 def test_it_certifies_the_claims_of_its_workers(old):

@@ -22,8 +22,8 @@ def test_a_higher_version_is_installed_after_the_lower_one_and_not_in_its_place(
 def test_the_reverse_restores_changed_functions_and_drops_added_ones():
     earlier = manifest.functions_of("tenantfair_fold_batches.v1")
 
-    reverse = manifest.reverse_of("0014_functions_fits_0013")
+    reverse = manifest.reverse_of("0015_functions_fits_0013")
 
     assert earlier["tenantfair_insert_stage"].definition in reverse
     assert earlier["tenantfair_advance_batch"].definition not in reverse
-    assert "DROP FUNCTION tenantfair_stage_due_at;" in reverse
+    assert "DROP FUNCTION tenantfair_stage_due_at;" in manifest.reverse_of("0014_fields_fits_0013")

@@ -1,4 +1,4 @@
-"""Installs functions, and columns for reserves, queue limits and the survey. 0.3.0 works with them."""
+"""Adds columns for reserves, queue limits and the survey, and new functions. 0.3.0 works with them."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ from django.db import migrations, models
 
 from tenantfair.sql import install, load, manifest, pinned
 
-NAME = "0014_functions_fits_0013"
+NAME = "0014_fields_fits_0013"
 
 
 def _add_to_policy(name: str, default: type, **options: Any) -> migrations.AddField:
@@ -18,7 +18,6 @@ class Migration(migrations.Migration):
     dependencies = [("tenantfair", "0013_functions")]
 
     operations = [
-        # With the locks, no claim or commit calls functions of both versions.
         migrations.RunSQL(load("lock_beside_workers"), migrations.RunSQL.noop),
         _add_to_policy("queue_pause_ends", dict, verbose_name="queues paused until"),
         _add_to_policy("queue_limits", dict, verbose_name="queue limits"),

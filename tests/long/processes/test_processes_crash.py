@@ -39,6 +39,7 @@ def test_a_run_of_a_killed_worker_is_taken_over_when_its_lease_ends(stage: Stage
     (run_id,) = stage.enqueue("hold", str(gate))
     others = stage.enqueue("hold", str(gate), count=3)
     stage.until_started(run_id)
+    stage.until_started(others[0])
 
     with stage.watched():
         first.signal(signal.SIGKILL)

@@ -1,7 +1,7 @@
 """A worker serves the queues that it is given, and lends no thread of its reserve."""
 
 from enum import Enum
-from itertools import pairwise
+from uuid import uuid4
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -10,7 +10,9 @@ from tenantfair import policy, runs
 from tenantfair.models import Run
 from tenantfair.worker import Worker, preflight
 from tests.support import tasks
-from tests.support.worker_parts import DispatcherRig, run_until_idle
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
+from tests.support.worker_parts import GATES, DispatcherRig, running, until
+from tests.worker import worker_tasks
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -76,14 +78,22 @@ def test_threads_beyond_max_tasks_count_towards_the_reserve(settings):
 
 def test_a_worker_with_a_reserve_runs_a_lone_tenant_on_the_other_threads(settings):
     settings.TENANTFAIR = SLOTS
-    for _ in range(4):
-        enqueue()
+    gates = [str(uuid4()) for _ in range(4)]
+    run_ids = [runs.enqueue(worker_tasks.meet, args=[gate], tenant_id="a") for gate in gates]
+    claimed = []
 
-    run_until_idle(concurrency=4, reserve=3)
+    with running(Worker(concurrency=4, reserve=3, until_idle=True)) as code:
+        for gate in gates:
+            GATES.wait(f"{gate} started")
+            # Another tenant's run shows that the worker has claimed for its reserve since.
+            enqueue("b")
+            until(lambda: not Run.objects.filter(tenant_id="b", finished_at=None), "the other run ends")
+            claimed.append([run.run_id for run in Run.objects.filter(claim_token__isnull=False)])
+            GATES[gate].set()
+        code.result(LONGEST_WAIT_SECONDS)
 
-    spans = list(Run.objects.order_by("started_at").values_list("started_at", "finished_at"))
-    assert len(completed()) == 4
-    assert all(earlier[1] <= later[0] for earlier, later in pairwise(spans))
+    assert claimed == [[run_id] for run_id in run_ids]
+    assert len(completed()) == 8
 
 
 @pytest.mark.parametrize(

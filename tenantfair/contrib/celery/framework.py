@@ -10,13 +10,24 @@ from typing import Any, cast
 from uuid import UUID
 
 from celery.app.backends import BACKEND_ALIASES
+from celery.signals import beat_init
 from django.core.checks import CheckMessage
 from django.db.models import Expression, Func, QuerySet, TextField, Value
 from django.db.models.fields.json import KT
 from kombu.transport import TRANSPORT_ALIASES
 
 from tenantfair.compat import AnyTask, AnyTaskContext
-from tenantfair.contrib.celery import attempts, backend, checks, ends, lifecycle, pruning, revoking, transport
+from tenantfair.contrib.celery import (
+    attempts,
+    backend,
+    beat,
+    checks,
+    ends,
+    lifecycle,
+    pruning,
+    revoking,
+    transport,
+)
 from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
@@ -30,9 +41,10 @@ class CeleryFramework(Framework):
     finishes_tasks = True
 
     def ready(self) -> None:
-        """Let kombu and Celery know the URL `tenantfair://`."""
+        """Let kombu and Celery know the URL `tenantfair://`, and let beat stop safely."""
         BACKEND_ALIASES["tenantfair"] = f"{backend.__name__}:Backend"
         TRANSPORT_ALIASES["tenantfair"] = f"{transport.__name__}:Transport"
+        beat_init.connect(beat.defer_stops)
 
     def check(self) -> list[CheckMessage]:
         """Check the options, and what the app uses."""

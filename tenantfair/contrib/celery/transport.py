@@ -14,7 +14,7 @@ from kombu import serialization
 from kombu.transport import virtual
 
 from tenantfair import databases
-from tenantfair.contrib.celery import control, current, inspection, options
+from tenantfair.contrib.celery import beat, control, current, inspection, options
 from tenantfair.contrib.celery.exceptions import BrokerBacklogFull, BrokerUnavailable, NotSupported
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import on_other_connections, publish
@@ -56,7 +56,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             reply_to=properties.get("reply_to") or None,
             sender=uuid4().hex,
         )
-        with_database(partial(publish, task.with_properties(properties)))
+        with beat.sending():
+            with_database(partial(publish, task.with_properties(properties)))
 
     def basic_consume(self, queue: str, *args: Any, **kwargs: Any) -> None:
         """Let the sender of a control command read its replies. Nothing else can be consumed."""

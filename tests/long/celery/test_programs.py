@@ -1,5 +1,8 @@
 """Celery's own programs, with tenantfair as their broker."""
 
+import signal
+from contextlib import contextmanager
+
 import pytest
 
 from tests.long.processes.stage import until
@@ -18,6 +21,36 @@ def test_beat_sends_tasks_before_and_after_a_restart_of_the_database(shop):
         shop.server.start()
     before = sent()
     until(lambda: sent() > before, "beat sends a task again")
+
+
+@contextmanager
+def beat_in_a_send(shop):
+    """Yield a beat whose first task waits for a lock until the block ends."""
+    shop.query("CREATE TABLE saved_ticks (ticks integer)")
+    waiting = "SELECT pid FROM pg_locks WHERE relation = 'tenantfair_run'::regclass AND NOT granted"
+    with shop.connect() as connection, connection.transaction():
+        connection.execute("LOCK tenantfair_run IN SHARE MODE")
+        beat = shop.start_celery("--quiet", "beat", f"--scheduler={__package__}.scheduler:DatabaseScheduler")
+        until(lambda: shop.query(waiting), "beat sends a task")
+        yield beat
+
+
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGINT])
+def test_a_stopped_beat_finishes_its_send_and_saves_its_schedule(shop, stop):
+    with beat_in_a_send(shop) as beat:
+        beat.signal(stop)
+
+    assert beat.exit_code() == 0
+    assert shop.query("SELECT tenant_id FROM tenantfair_run") == [{"tenant_id": "beat"}]
+    assert shop.query("SELECT max(ticks) FROM saved_ticks") == [{"max": 1}]
+
+
+def test_a_second_signal_stops_a_beat_whose_send_hangs(shop):
+    with beat_in_a_send(shop) as beat:
+        beat.signal(signal.SIGINT)
+        beat.signal(signal.SIGTERM)
+
+        assert beat.exit_code() == 0
 
 
 def test_status_fails_until_a_worker_is_alive(shop):

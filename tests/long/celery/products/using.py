@@ -55,8 +55,10 @@ def beat(*arguments):
     with subprocess.Popen(command) as process:
         try:
             yield
-        finally:
             process.terminate()
+            process.wait(60)
+        finally:
+            process.kill()
 
 
 def main(product):

@@ -27,7 +27,9 @@ def test_beat_sends_tasks_before_and_after_a_restart_of_the_database(shop):
 def beat_in_a_send(shop):
     """Yield a beat whose first task waits for a lock until the block ends."""
     shop.query("CREATE TABLE saved_ticks (ticks integer)")
-    waiting = "SELECT pid FROM pg_locks WHERE relation = 'tenantfair_run'::regclass AND NOT granted"
+    waiting = (
+        "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation'"
+    )
     with shop.connect() as connection, connection.transaction():
         connection.execute("LOCK tenantfair_run IN SHARE MODE")
         beat = shop.start_celery("--quiet", "beat", f"--scheduler={__package__}.scheduler:DatabaseScheduler")

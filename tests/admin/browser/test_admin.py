@@ -56,6 +56,21 @@ HOLD_THE_LAST_PART = """
     INSERT INTO statements_transaction (statement_id, position, booked_on, text, amount)
     SELECT id, 1199, current_date, '', 0 FROM statements_import WHERE file_name = 'big.csv'
 """
+# What a live site shows changes from moment to moment, so its cells are given long values.
+FILL_CELLS = """texts => {
+    for (const [selector, text] of Object.entries(texts))
+        document.querySelector(`#result_list ${selector}`).textContent = text;
+}"""
+LONG_TENANT = {
+    ".tenantfair-scope": "0b6f3c1e9d5a4c7fb2e8a1d4c6f09e37",
+    ".field-backlog": "100,000+",
+    ".field-cause .tenantfair-state": "awaiting its turn",
+}
+LONG_WORKER = {
+    ".field-name a": "worker-7c9f8d6b54-x2k9p:12345",
+    ".field-state .tenantfair-state": "asked to drain",
+    ".field-load": "100 of 100",
+}
 RECORD_VIOLATIONS = """
     window.violations = [];
     addEventListener("securitypolicyviolation", event => violations.push(event.effectiveDirective));
@@ -141,10 +156,14 @@ def test_a_page_fits_each_screen_under_a_strict_policy(page, site, stored, path)
     assert page.evaluate("violations") == []
 
 
-@pytest.mark.parametrize(("path", "column"), [("partition/?o=4", "cause"), ("workerstatus/", "longest_runs")])
-def test_a_phone_shows_the_column_that_matters(page, site, path, column):
+@pytest.mark.parametrize(
+    ("path", "column", "texts"),
+    [("partition/?o=4", "cause", LONG_TENANT), ("workerstatus/", "longest_runs", LONG_WORKER)],
+)
+def test_a_phone_shows_the_column_that_matters(page, site, path, column, texts):
     show_as(page, "phone")
     page.goto(site.url(path))
+    page.evaluate(FILL_CELLS, texts)
 
     cell = page.locator(f"td.field-{column}").first.bounding_box()
 

@@ -3,7 +3,7 @@
 import signal
 import time
 
-from tests.long.processes.stage import until
+from tests.long.processes.stage import is_running, until
 from tests.long.soak import record
 from tests.long.soak.fleet import children, family, send
 from tests.long.soak.history import DRAIN_SECONDS
@@ -19,10 +19,13 @@ _NOTICE_SECONDS = 1
 
 def kill(soak, worker, rng):
     """Kill the command's own process. Those that it has started have to notice."""
-    soak.fleet.orphans += family(worker.pid)
-    # For PID 1 this is `unshare`, whose death ends the whole namespace.
+    pids = family(worker.pid)
+    soak.fleet.orphans += pids
     worker.process.kill()
     worker.exit_code()
+    if worker.pid != worker.process.pid:
+        # That was `unshare`. Its namespace ends a moment later, and a worker can claim until then.
+        until(lambda: not any(map(is_running, pids)), "the namespace ends")
 
 
 def kill_child(soak, worker, rng):

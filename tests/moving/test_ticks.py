@@ -122,6 +122,21 @@ def test_a_database_that_is_down_costs_only_the_ticks_of_tenants_that_move_from_
     assert [ticks_of(each) for each in LISTED] == [[tick]] * 3
 
 
+def test_a_moving_tenant_gets_only_the_latest_tick_of_an_outage(tenants, caplog):
+    tenant = next(tenants)
+    move(tenant, hold_only=True)
+    enqueue("emca", using=EAST)
+    LISTED.append("emca")
+    ticks = [next_tick(), next_tick()]
+    with down("default"):
+        for tick in ticks:
+            fire(EAST, tick, tenant, EAST)
+    for alias in BOTH:
+        fire(alias, ticks[-1], tenant, EAST)
+    assert (ticks_of(tenant), ticks_of("emca")) == (ticks[-1:], ticks)
+    assert "periodic_dropped" in {record.event for record in caplog.records}
+
+
 @pytest.mark.parametrize(("away", "home"), [("default", EAST), (EAST, "default")])
 def test_a_busy_tenant_needs_its_old_database_no_longer_after_the_move(tenants, away, home):
     tenant = next(tenants)

@@ -80,7 +80,14 @@ def fanned_out(*, but):
     return ticked([("entry", tenant) for tenant in QUIET if not tenant.startswith(but)], 2)
 
 
+def caught_up(tenant):
+    """Return the tenant's run of the tick that follows that of `fanned_out()`. It is fired 2 s late."""
+    return ran("late", 9, 10, "tick", tenant=tenant, facts={"source": "entry", "tick": 5, "fired_at": 7})
+
+
 ROW = [("row", TENANT)]
+OUTAGE = disturbed("restart", 1, 6, "default")
+REPLACED = fanned_out(but="east-moving") + caught_up("east-moving")
 DOOMED = line("doomed", run="a", state="failed", error="TaskTimeout")
 TWO_AT_ONCE = ran("a", 2, 9) + ran("b", 4, 9)
 REPEAT = ran("a", 1, 2) + ran("a", 5, 6)
@@ -318,6 +325,15 @@ CASES = [
     ("a_tick_fires_once", ticked(ROW, 2), ticked(ROW, 2) + ticked(ROW, 3, "next"), ticked(ROW, 2, "second")),
     ("a_fan_out_leaves_no_tenant_out", [], fanned_out(but=()), fanned_out(but="east-2")),
     ("a_fan_out_leaves_no_tenant_out", [], fanned_out(but="east"), fanned_out(but="east-moving")),
+    ("a_fan_out_leaves_no_tenant_out", REPLACED, OUTAGE, disturbed("restart", 1, 4, "default")),
+    ("a_fan_out_leaves_no_tenant_out", REPLACED, OUTAGE, disturbed("restart", 8, 9, "default")),
+    ("a_fan_out_leaves_no_tenant_out", OUTAGE, REPLACED, fanned_out(but="east-moving")),
+    (
+        "a_fan_out_leaves_no_tenant_out",
+        OUTAGE + [each for tenant in QUIET for each in caught_up(tenant)],
+        fanned_out(but="east-moving"),
+        fanned_out(but="east-2"),
+    ),
     ("no_schedule_stops", line("calm", 5) + ticked(SCHEDULES - {*ROW}, 6), ticked(ROW, 6), ticked(ROW, 4)),
     (
         "a_shared_cap_holds",

@@ -19,7 +19,8 @@ SETTINGS = {"PERIODIC": {"entry": ENTRY}}
 
 @task(takes_context=True)
 def tick(context, source):
-    with record.execution(context, source=source, tick=context.tick.timestamp()):
+    fired_at = context.running.lease.enqueued_at.timestamp()
+    with record.execution(context, source=source, tick=context.tick.timestamp(), fired_at=fired_at):
         pass
 
 
@@ -70,7 +71,20 @@ def rule_a_fan_out_leaves_no_tenant_out(history):
         fired = {home(tenant) for tenant in served.intersection(SETTLED)}
         owed = QUIET if fired == set(ALIASES) else [tenant for tenant in SETTLED if home(tenant) in fired]
         for tenant in sorted(set(owed) - served):
-            yield f"{tenant} missed the tick of {when:.0f}"
+            if not (tenant in MOVING and _is_replaced_in_an_outage(history, entries, tenant, when)):
+                yield f"{tenant} missed the tick of {when:.0f}"
+
+
+def _is_replaced_in_an_outage(history, entries, tenant, when):
+    """Return whether a server was down after the next tick was due, and before the tenant got a later one.
+
+    A moving tenant's tick needs both databases, and after an outage only the latest tick counts.
+    """
+    later = [one.facts["fired_at"] for one in entries if one.tenant == tenant and one.facts["tick"] > when]
+    return bool(later) and any(
+        outage.at >= when + ENTRY["every"] and outage.began < min(later)
+        for outage in history.lines("disturbance", kind="restart")
+    )
 
 
 def rule_no_schedule_stops(history):

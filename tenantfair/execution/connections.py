@@ -404,7 +404,8 @@ def _is_alive(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
 
 def _send(session: psycopg.Connection[Any], command: bytes, *values: bytes) -> PGresult:
     """Run a command for a fraction of the CPU time of a cursor."""
-    reply = session.pgconn.exec_params(command, values) if values else session.pgconn.exec_(command)
+    # The compiled psycopg 3.2 accepts only a list.
+    reply = session.pgconn.exec_params(command, list(values)) if values else session.pgconn.exec_(command)
     if reply.status == ExecStatus.FATAL_ERROR:
         raise psycopg.OperationalError("the session cannot be used again")
     return reply

@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,7 +20,13 @@ from example_project.devserver.postgres import BinariesNotFound, binaries_of
 ROOT = Path(__file__).resolve().parents[2]
 # In place of Django's version: each dependency at the lower bound that pyproject.toml states.
 LOWEST = "lowest"
-COMBINATIONS = ("3.14-6.0-17", f"3.11-{LOWEST}-16", "3.12-5.2-15")
+# The same, with psycopg in pure Python.
+PURE = "pure"
+# psycopg 3.2.0 was published without its compiled part.
+LOWEST_COMPILED = "psycopg[binary]==3.2.1"
+OLDEST = f"3.11-{LOWEST}-15"
+# In 16.4, DISCARD ALL still drops a login's default role.
+COMBINATIONS = ("3.14-6.1-18", "3.14-6.0-17", "3.12-5.2-15", f"3.11-{PURE}-16.4", OLDEST)
 # The tests that touch the interpreter, another package or the server's catalog, and real worker processes.
 SLICE = (
     "admin/test_every_page.py::test_a_models_pages_work_alone_on_a_site",
@@ -62,7 +69,7 @@ class Combination(NamedTuple):
 
 
 def combination(text: str) -> Combination:
-    if not re.fullmatch(rf"3\.\d+-(\d+\.\d+|{LOWEST})-\d+", text):
+    if not re.fullmatch(rf"3\.\d+-(\d+\.\d+|{LOWEST}|{PURE})-\d+(\.\d+)?", text):
         raise argparse.ArgumentTypeError(f"{text!r} is not like {' or '.join(COMBINATIONS)}")
     return Combination(*text.split("-"))
 
@@ -134,16 +141,16 @@ def requirements(django: str) -> list[str]:
     """Return the dependencies of the package, its extras and its tests, for a version of Django."""
     config = tomllib.loads((ROOT / "pyproject.toml").read_text())
     groups, extras = config["dependency-groups"], config["project"]["optional-dependencies"]
-    if django not in ("5.2", LOWEST):
+    if django not in ("5.2", LOWEST, PURE):
         del extras["backport"]
     stated = [*config["project"]["dependencies"], *(each for extra in extras.values() for each in extra)]
     for_tests = [each for each in (*groups["example"], *groups["test"]) if isinstance(each, str)]
-    if django != LOWEST:
+    if django not in (LOWEST, PURE):
         return [*stated, *for_tests, f"Django~={django}.0"]
-    # The lowest psycopg has no binary wheel, so this combination also covers the driver in pure Python.
-    return [each.replace(">=", "==", 1) for each in stated] + [
-        each.replace("[binary]", "") for each in for_tests
-    ]
+    lowest = [each.replace(">=", "==", 1) for each in stated]
+    if django == PURE:
+        return lowest + [each.replace("[binary]", "") for each in for_tests]
+    return [LOWEST_COMPILED if each.startswith("psycopg") else each for each in lowest] + for_tests
 
 
 def interpreter(version: str, folder: Path) -> Path:
@@ -159,11 +166,11 @@ def interpreter(version: str, folder: Path) -> Path:
 
 
 def postgresql(version: str, folder: Path) -> Path:
-    """Return the folder of the programs of this major version."""
-    try:
-        return binaries_of(int(version))
-    except BinariesNotFound:
-        return from_conda_forge("postgresql", version, folder)
+    """Return the folder of the programs of a major version, or of one exact release."""
+    if version.isdigit():
+        with suppress(BinariesNotFound):
+            return binaries_of(int(version))
+    return from_conda_forge("postgresql", version, folder)
 
 
 def from_conda_forge(package: str, version: str, folder: Path) -> Path:

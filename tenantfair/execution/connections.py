@@ -127,7 +127,7 @@ class TaskConnections:
             connection.settings_dict = current
             params = connection.get_connection_params()
         if (idle := self._take(connection)) is not None:
-            if not idle.is_inherited and _is_alive(idle.session, connection.timezone_name):
+            if not idle.is_inherited and _restore(idle.session, connection.timezone_name):
                 connection.close_at, connection.isolation_level = idle.close_at, idle.isolation_level
                 return idle.session
             idle.close()
@@ -329,7 +329,7 @@ def _return_to_pool(connection: Any) -> None:
     """Close a pooled connection; its session goes back as the pool first made it, or is replaced."""
     if (session := connection.connection) is not None:
         try:
-            if _reset(connection):
+            if _reset(connection) and _restore(session, connection.timezone_name):
                 connection._configure_connection(session)
             else:
                 internals.expire_pooled(session)
@@ -352,7 +352,7 @@ def _detach(connection: Any) -> Idle | None:
 
 
 def _reset(connection: Any) -> bool:
-    """Bring the session into the state of a new one. Return False if it must be closed instead."""
+    """Discard the state of the session, for `_restore()`. Return False if it must be closed instead."""
     session = connection.connection
     try:
         session.rollback()
@@ -391,18 +391,18 @@ def _has_cursors(session: psycopg.Connection[Any]) -> bool:
     return session.execute(statement("named_cursors"), prepare=False).rowcount > 0
 
 
-def _is_alive(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
-    """Check the session by setting its time zone, which saves Django a round trip for that."""
-    command = (statement("set_time_zone").encode(), time_zone.encode()) if time_zone else (b"",)
+def _restore(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
+    """Prepare a session for use after its reset. Return False if it does not answer."""
+    zone = time_zone.encode() if time_zone else None
     try:
         with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
-            _send(session, *command)
+            _send(session, statement("restore_session").encode(), zone)
     except psycopg.Error:
         return False
     return not deadline.expired
 
 
-def _send(session: psycopg.Connection[Any], command: bytes, *values: bytes) -> PGresult:
+def _send(session: psycopg.Connection[Any], command: bytes, *values: bytes | None) -> PGresult:
     """Run a command for a fraction of the CPU time of a cursor."""
     # The compiled psycopg 3.2 accepts only a list.
     reply = session.pgconn.exec_params(command, list(values)) if values else session.pgconn.exec_(command)

@@ -144,6 +144,14 @@ class TestConnections:
 
         assert seen == [["21MB", "Europe/Oslo", role]] * 2
 
+    def test_each_task_has_the_default_role_of_its_login(self, slot, request):
+        sql("CREATE ROLE tf_shop LOGIN PASSWORD 'shop' IN ROLE pg_monitor", "default")
+        request.addfinalizer(lambda: sql("DROP ROLE tf_shop", "default"))
+        sql("ALTER ROLE tf_shop SET role = pg_monitor", "default")
+        connections.settings[ALIAS] |= {"USER": "tf_shop", "PASSWORD": "shop"}
+
+        assert [slot.run(lambda: sql("SELECT current_user")) for _ in range(3)] == [["pg_monitor"]] * 3
+
     def test_statements_that_the_driver_prepares_keep_working(self, slot):
         connections.settings[ALIAS]["OPTIONS"] |= {"server_side_binding": True, "prepare_threshold": 0}
 

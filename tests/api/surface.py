@@ -86,6 +86,7 @@ _INTERNAL = {
         *("is_asked_to_stop", "is_healthy", "is_incomplete", "owns_process", "pass_on_signals", "plan"),
         *("retire", "supervisor_pid", "tasks_left", "wants_successor"),
         *("began_at", "is_retiring", "isolate_with", "has_siblings"),
+        *("pool", "process_max_tasks", "reloads"),
     },
     "execute": {"caches"},
 }

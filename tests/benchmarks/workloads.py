@@ -247,7 +247,7 @@ def snapshot(bench):
 
 def defaults(bench):
     clients = bench.quick_start(), bench.quick_start(released=True)
-    cases = (("one-query tasks", "enqueue_reads", 2000, 2), ("no-op runs", "enqueue_backlog", 8000, 0.95))
+    cases = (("one-query tasks", "enqueue_reads", 2000, 0.97), ("no-op runs", "enqueue_backlog", 8000, 0.95))
     for what, enqueue, runs, target in cases:
         sides = (partial(workers.measure_drain, bench, client, enqueue, runs) for client in clients)
         new, old = bench.alternate(*sides, rounds=6, warm_up=False)
@@ -257,7 +257,7 @@ def defaults(bench):
 def fleet(bench):
     clients = bench.quick_start(), bench.quick_start(released=True)
     cases = (
-        (f"{workers.FLEET} idle workers", (), 4, 1),
+        (f"{workers.FLEET} idle workers", (), 4, 1 + NOISE),
         ("the last winner is full", ("enqueue_lasting", 1), None, None),
     )
     for what, arguments, most_claims, most_wait in cases:
@@ -279,7 +279,7 @@ def request(bench):
         raise NotRun("needs Linux")
     clients = bench.quick_start(), bench.quick_start(released=True)
     new, old = bench.alternate(*(client.first_enqueue_cpu for client in clients), rounds=100)
-    yield ratio("server CPU of a connection's first enqueue", new, LAST_RELEASE, old, at_most=0.7)
+    yield _time_row("server CPU of a connection's first enqueue", new, old)
 
 
 def worker(bench):
@@ -309,15 +309,14 @@ def limits(bench):
 def memory(bench):
     sides = (partial(workers.measure_memory, bench, client) for client in bench.both())
     new, old = bench.alternate(*sides, rounds=2)
-    yield ratio("PSS of all of a worker's processes", new, LAST_RELEASE, old, "MB", at_most=1.3)
+    yield ratio("PSS of all of a worker's processes", new, LAST_RELEASE, old, "MB", at_most=1 + NOISE)
 
 
 def crash(bench):
-    ours, release = bench.both(LEASE_SECONDS=bench.size(60, least=3))
-    # One round, because the release waits for a lease. Without the flag, nothing would replace its worker.
-    new, old = workers.measure_crash(bench, ours), workers.measure_crash(bench, release, "--processes=1")
+    sides = (partial(workers.measure_crash, bench, client) for client in bench.both(LEASE_SECONDS=60))
+    new, old = bench.alternate(*sides, rounds=1, warm_up=False)
     what = f"{workers.NEIGHBOURS} neighbours restart after a segfault"
-    yield ratio(what, [new], LAST_RELEASE, [old], "s", at_most=0.1)
+    yield ratio(what, new, LAST_RELEASE, old, "s", at_most=1 + NOISE)
 
 
 def pool(bench):

@@ -13,13 +13,12 @@ from tenantfair.models import Run
 from tests.install.sites import around_each_commit, running_site, without_additions
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.snapshot import dump
-from tests.support.releases import LAST_RELEASE
+from tests.support.releases import LAST_MIGRATIONS, LAST_RELEASE, since
 from tests.support.worker_parts import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
-LAST_MIGRATIONS = {"0.2.0": "0010", "0.3.0": "0013"}
-also_later_releases = pytest.mark.parametrize("release", LAST_MIGRATIONS)
+also_later_releases = pytest.mark.parametrize("release", since("0.2.0"))
 
 
 @pytest.fixture

@@ -1,18 +1,20 @@
-"""A database that 0.3.0 filled migrates whole. `test_upgrade_from_0_2_0` covers the older features."""
+"""A database of 0.3.0 or later migrates whole. `test_upgrade_from_0_2_0` covers the older features."""
 
 import pytest
 
 from tests.install.sites import around_each_commit, running_site, without_additions
 from tests.support.db.domains import migrate, scratch_alias
+from tests.support.releases import LAST_MIGRATIONS, SITES, since
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
 
-def test_open_batches_chords_and_held_runs_read_the_same_and_a_new_worker_finishes_them(tmp_path):
+@pytest.mark.parametrize("release", since("0.3.0"))
+def test_open_batches_chords_and_held_runs_read_the_same_and_a_new_worker_finishes_them(tmp_path, release):
     with (
         scratch_alias("tf_upgrade") as alias,
-        running_site("site_0_3_0", tmp_path / "old", "0.3.0", default=alias) as old,
-        running_site("site_0_3_0", tmp_path / "new", None, default=alias) as new,
+        running_site(SITES[release], tmp_path / "old", release, default=alias) as old,
+        running_site(SITES[release], tmp_path / "new", None, default=alias) as new,
     ):
         old("install")
         sent, released = old("populate"), old("read_back")
@@ -25,7 +27,7 @@ def test_open_batches_chords_and_held_runs_read_the_same_and_a_new_worker_finish
         assert without_additions(new("read_back"), released) == released
         assert new("open_the_admin") == [200]
 
-        migrate(alias, "0013")
+        migrate(alias, LAST_MIGRATIONS[release])
         assert old("read_back") == released
 
         with around_each_commit(alias, lambda: old("serve_requests")):

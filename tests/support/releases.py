@@ -8,19 +8,26 @@ import tarfile
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-COMMITS = {"0.1.0": "d72caf1", "0.2.0": "52d1cc7", "0.3.0": "3e8e724"}
+COMMITS = {"0.1.0": "d72caf1", "0.2.0": "52d1cc7", "0.3.0": "3e8e724", "0.4.0": "568236ad"}
+LAST_MIGRATIONS = {"0.1.0": "0002", "0.2.0": "0010", "0.3.0": "0013", "0.4.0": "0015"}
+# The project of each in tests/install/released.
+SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}
 LAST_RELEASE = list(COMMITS)[-1]
-# Its project in tests/install/released.
-LAST_SITE = f"site_{LAST_RELEASE.replace('.', '_')}"
+LAST_SITE = SITES[LAST_RELEASE]
 
 
 class ReleaseMissing(Exception):
     """git is not installed, or the clone lacks the release's commit."""
 
 
-def extract(release: str, folder: Path) -> None:
-    """Write the package of `release` into `folder`."""
-    command = ["git", "archive", COMMITS[release], "tenantfair"]
+def since(first: str) -> list[str]:
+    """Return the release `first` and all later ones."""
+    return list(COMMITS)[list(COMMITS).index(first) :]
+
+
+def extract(release: str, folder: Path, path: str = "tenantfair") -> None:
+    """Write the package of `release`, or another `path` of its repository, into `folder`."""
+    command = ["git", "archive", COMMITS[release], path]
     try:
         archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True)
     except (FileNotFoundError, subprocess.CalledProcessError) as error:

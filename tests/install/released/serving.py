@@ -8,6 +8,9 @@ import base_settings
 import django
 from django.conf import settings
 
+# What a site adds to TENANTFAIR before it imports the site of an earlier release.
+LATER_SETTINGS = {}
+
 
 def configure(site, **more):
     """Start Django with the test settings, the databases that the test passes, and the URLs of `site`."""
@@ -20,6 +23,7 @@ def configure(site, **more):
         }
         | more
     )
+    settings.TENANTFAIR |= LATER_SETTINGS
     django.setup()
 
 

@@ -15,6 +15,7 @@ import serving
 
 serving.configure(
     __name__,
+    TASKS={"default": {"BACKEND": "tenantfair.backend.TenantFairBackend", "QUEUES": []}},
     TENANTFAIR={
         "DEFAULT_MAX_ACTIVE_RUNS": 10,
         "DEFAULT_MAX_BACKLOG": 1000,
@@ -129,12 +130,12 @@ def half_due_chord():
 
 # Commands
 
-_MANAGE = f"import {__name__}, django.core.management as m; m.execute_from_command_line()"
+MANAGE = f"import {__name__}, django.core.management as m; m.execute_from_command_line()"
 
 
 def manage(line):
     """Run a command in a new process, and return its exit code and its output."""
-    command = [sys.executable, "-c", _MANAGE, *line.split()]
+    command = [sys.executable, "-c", MANAGE, *line.split()]
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=180)
     return done.returncode, done.stdout + done.stderr
 
@@ -158,7 +159,7 @@ def synchronize():
 def certify_a_worker():
     """Return the exit code and the output of a certificate for a worker that serves a backlog."""
     runs.enqueue_many(NewRun(task=again, tenant_id=f"t{n % 5}") for n in range(50))
-    with subprocess.Popen([sys.executable, "-c", _MANAGE, "tenantfair_worker", "-v0"]) as worker:
+    with subprocess.Popen([sys.executable, "-c", MANAGE, "tenantfair_worker", "-v0"]) as worker:
         try:
             return manage("tenantfair_certify --calls=60 --seconds=120")
         finally:

@@ -13,6 +13,7 @@ lists the other sessions that are closed.
 from __future__ import annotations
 
 import logging
+import random
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -160,8 +161,10 @@ class TaskConnections:
         elif self._shared and _can_keep_unasked(connection) and (idle := _detach(connection)):
             if self._control and self._control.is_asked:
                 idle.close()  # the cancellation of a query may still be on its way
-            else:
+            elif self._shared.accepts(idle.target, partial(_reads_custom_settings, idle)):
                 self._shared.keep(connection.alias, idle, opened_at=connection.close_at)
+            else:
+                idle.close()
 
 
 class _State(NamedTuple):
@@ -387,6 +390,13 @@ def _can_be_reset(session: psycopg.Connection[Any]) -> bool:
     return True
 
 
+def _reads_custom_settings(idle: Idle) -> bool:
+    """Return whether the database's own objects read a custom setting. No answer counts as yes."""
+    with suppress(psycopg.Error), Deadline(lambda: idle.session, _ANSWER_SECONDS):
+        return _send(idle.session, statement("reads_custom_settings").encode()).get_value(0, 0) == b"t"
+    return True
+
+
 def _has_cursors(session: psycopg.Connection[Any]) -> bool:
     return session.execute(statement("named_cursors"), prepare=False).rowcount > 0
 
@@ -394,9 +404,10 @@ def _has_cursors(session: psycopg.Connection[Any]) -> bool:
 def _restore(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
     """Prepare a session for use after its reset. Return False if it does not answer."""
     zone = time_zone.encode() if time_zone else None
+    seed = repr(random.SystemRandom().uniform(-1, 1)).encode()
     try:
         with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
-            _send(session, statement("restore_session").encode(), zone)
+            _send(session, statement("restore_session").encode(), zone, seed)
     except psycopg.Error:
         return False
     return not deadline.expired

@@ -9,16 +9,21 @@ from __future__ import annotations
 import os
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import psycopg
+
+from tenantfair.conf import is_set
 
 # Below the five seconds for which DROP DATABASE and CREATE DATABASE ... TEMPLATE wait for other sessions.
 IDLE_SECONDS: Final = 3.0
 # Only a new session follows ALTER ROLE or a changed address, and frees the server's caches.
 LIFETIME_SECONDS: Final = 60.0
 _CHECK_SECONDS: Final = 0.5
+# For how long a search of a database's catalog is trusted. It is too slow to repeat for each session.
+CATALOG_SECONDS: Final = 10.0
 # Each costs every task a connection object.
 _MOST_ALIASES: Final = 8
 
@@ -55,6 +60,17 @@ class IdleSessions:
         self._discarded_at = 0.0
         self._lock = threading.Lock()
         self._is_watched = False
+        # By target: whether its sessions may be kept, and when that was found.
+        self._accepted: dict[str, tuple[bool, float]] = {}
+
+    def accepts(self, target: str, reads_custom_settings: Callable[[], bool]) -> bool:
+        """Return whether sessions of `target` may be kept. No reset makes a custom setting NULL again."""
+        if is_set("KEEP_CONNECTIONS"):
+            return True
+        found = self._accepted.get(target)
+        if found is None or time.monotonic() - found[1] >= CATALOG_SECONDS:
+            found = self._accepted[target] = (not reads_custom_settings(), time.monotonic())
+        return found[0]
 
     def keep(self, alias: str, idle: Idle, opened_at: float) -> None:
         """Offer a session to the next task, or close it if it is too old."""

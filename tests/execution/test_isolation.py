@@ -152,6 +152,14 @@ class TestConnections:
 
         assert [slot.run(lambda: sql("SELECT current_user")) for _ in range(3)] == [["pg_monitor"]] * 3
 
+    def test_a_seed_does_not_decide_the_next_tasks_random_numbers(self, slot):
+        seeded = slot.run(lambda: sql("SELECT setseed(0.5)") and sql("SELECT random()"))
+        slot.run(lambda: sql("SELECT setseed(0.5)"))
+
+        drawn = [slot.run(lambda: sql("SELECT random()"))[0] for _ in range(2)]
+
+        assert len({*seeded, *drawn}) == 3
+
     def test_statements_that_the_driver_prepares_keep_working(self, slot):
         connections.settings[ALIAS]["OPTIONS"] |= {"server_side_binding": True, "prepare_threshold": 0}
 

@@ -1,6 +1,6 @@
 """Gives an absorbed enqueue a run of its own if the key's run started before that enqueue was committed.
 
-`sql/runs/tenantfair_follow_up.v1.sql` has the rules.
+The two versions of `sql/runs/tenantfair_follow_up` have the rules.
 """
 
 from __future__ import annotations

@@ -122,6 +122,7 @@ INSTALLED_BY: Final = {
         "tenantfair_next_claim_at.v3",
         "tenantfair_outlook.v3",
     ),
+    "0016_functions_fits_0013": ("tenantfair_follow_up.v2",),
 }
 
 # Up to this migration, a higher version of a file superseded the whole of the lower one.

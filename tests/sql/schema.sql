@@ -1657,7 +1657,7 @@ END
 $$;
 
 
--- From tenantfair/sql/runs/tenantfair_follow_up.v1.sql
+-- From tenantfair/sql/runs/tenantfair_follow_up.v2.sql
 CREATE FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
     RETURNS record
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
@@ -1674,6 +1674,9 @@ DECLARE
     v_columns text;
     v_count   integer;
 BEGIN
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'INSERT, UPDATE'::text) THEN
+        RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
+    END IF;
     created := 0;
     FOR v_next IN
         SELECT absorbed.id, absorbed.scope_key, found.*

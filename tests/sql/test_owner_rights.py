@@ -1,10 +1,24 @@
-"""Code that runs with the owner's rights never resolves a name by the caller's `search_path`."""
+"""Code that runs with the owner's rights is documented, and gives a role without grants no way to write."""
 
 import re
 
+import pytest
+from django.db import DatabaseError, connection, transaction
+
+from tenantfair import runs
+from tenantfair.db import Database, sqlstates
+from tenantfair.models import Run
+from tenantfair.runs import follow_ups
 from tenantfair.sql import manifest
+from tests.runs.batches.support import batch_of
+from tests.support.docs_pages import ROOT, code, table
+from tests.support.tasks import add
 
 FUNCTIONS = manifest.functions()
+CATALOG = """
+    SELECT proname, prorettype = 'trigger'::regtype, proargtypes::regtype[]::text[] FROM pg_proc
+    WHERE prosecdef AND pronamespace = current_schema()::regnamespace
+"""
 
 
 def run_as_owner():
@@ -32,3 +46,71 @@ def test_each_function_that_the_owner_runs_pins_its_path():
         if re.search("SECURITY DEFINER|LANGUAGE plpgsql", header)
         and "SET search_path FROM CURRENT" not in header
     ]
+
+
+def documented():
+    """Return by function what SECURITY.md says that its caller needs."""
+    rows = table(ROOT / "SECURITY.md", "Functions with the owner's rights")
+    return {name: row[-1] for row in rows for name in code(row[0])}
+
+
+@pytest.fixture
+def cursor(transactional_db):
+    with connection.cursor() as cursor:
+        cursor.execute("CREATE ROLE tf_stranger")
+        yield cursor
+        cursor.execute("RESET ROLE; DROP OWNED BY tf_stranger; DROP ROLE tf_stranger")
+
+
+def test_the_security_page_lists_the_functions_of_the_catalog(cursor):
+    found = {name: is_trigger for name, is_trigger, _ in cursor.execute(CATALOG)}
+
+    assert {name: "fire" in needs for name, needs in documented().items()} == found
+
+
+def test_a_role_without_grants_is_refused_as_documented_or_writes_nothing(cursor):
+    batch_id = batch_of("a")
+    for _ in range(2):
+        holder = runs.enqueue(add, args=[1], tenant_id="acme", unique_key="one")
+    # A free key and an absorbed enqueue leave a follow-up to create.
+    Run.objects.filter(run_id=holder).update(unique_key=None)
+    samples = {
+        "text": "acme",
+        "text[]": "{acme}",
+        "uuid": batch_id,
+        "uuid[]": f"{{{batch_id}}}",
+        "jsonb": "[]",
+    }
+    refused = set()
+    cursor.execute("SET ROLE tf_stranger")
+
+    for name, _, types in cursor.execute(f"{CATALOG} AND prorettype <> 'trigger'::regtype").fetchall():
+        arguments = ", ".join(f"'{samples.get(each, 0)}'::{each}" for each in types)
+        try:
+            with transaction.atomic():
+                before = written(cursor)
+                cursor.execute(f"SELECT {name}({arguments})")
+                assert written(cursor) == before, name
+        except DatabaseError as error:
+            refused.add((name, sqlstates.is_denied(error)))
+
+    assert refused == {(name, True) for name, needs in documented().items() if code(needs)}
+    cursor.execute("RESET ROLE")
+    assert follow_ups.create_all(Database("default")) == 1
+
+
+def written(cursor):
+    return cursor.execute(
+        "SELECT sum(n_tup_ins + n_tup_upd + n_tup_del) FROM pg_stat_xact_user_tables"
+    ).fetchone()
+
+
+def test_no_trigger_function_fires_for_a_table_of_another_role(cursor):
+    cursor.execute("SET ROLE tf_stranger; CREATE TEMP TABLE own (scope_key text)")
+
+    for name in [name for name, is_trigger, _ in cursor.execute(CATALOG) if is_trigger]:
+        cursor.execute(
+            f"CREATE OR REPLACE TRIGGER own AFTER INSERT ON own FOR EACH ROW EXECUTE FUNCTION {name}()"
+        )
+        with pytest.raises(DatabaseError, match=r"fires for .* alone"):
+            cursor.execute("INSERT INTO own VALUES ('acme')")

@@ -2,6 +2,8 @@
 
 import json
 import socket
+from collections import Counter
+from datetime import timedelta
 from io import StringIO
 
 import pytest
@@ -9,6 +11,9 @@ from django.core.management import CommandError, call_command
 from django.db import connection
 
 from tenantfair import policy
+from tenantfair.models import PeriodicTask, Run
+from tenantfair.monitoring import Thresholds, activity, problems
+from tenantfair.periodic import fire_due
 from tests.support.db.rows import connect
 from tests.support.factories import policy_in_force
 from tests.support.monitoring.figures import add_runs, ago
@@ -157,3 +162,60 @@ def test_a_server_that_never_answers_ends_the_check(monkeypatch):
         code, _, error = health("--timeout=1s")
 
     assert (code, "timeout" in error) == (1, True)
+
+
+def fail_twenty_runs():
+    add_runs(["acme"], 20, "failed", finished_at=ago(1))
+    activity.record(activity.Tally(failures=Counter({("shop.mail", "OSError"): 20})), age=timedelta())
+
+
+def fail_a_schedule(task):
+    PeriodicTask.objects.create(
+        tenant="acme",
+        name="daily",
+        task=task,
+        args=[1],
+        every=86_400,
+        open_from=ago(200_000),
+        check_at=ago(1),
+    )
+    fire_due(using="default")
+    Run.objects.update(status="failed", wake_at=None, finished_at=ago(0))
+
+
+TROUBLE = {
+    "runs_failing": fail_twenty_runs,
+    "failures_rising": fail_twenty_runs,
+    "retry_loop": lambda: add_runs(["acme"], 1, "scheduled", failures=9),
+    "schedule_not_firing": lambda: fail_a_schedule("shop.gone"),
+    "schedule_failing": lambda: fail_a_schedule("tests.support.tasks.add"),
+}
+
+
+@pytest.mark.parametrize(
+    ("kind", "argument"),
+    [
+        *((kind, f"--only={kind}") for kind in TROUBLE),
+        ("runs_failing", "--max-failure-percent=1"),
+        ("runs_failing", "--max-failure-percent=5"),
+        ("failures_rising", "--max-failure-rise=2"),
+    ],
+)
+def test_one_tenant_fails_only_a_probe_that_names_the_kind_or_its_threshold(kind, argument):
+    policy_in_force()
+    report_worker()
+    TROUBLE[kind]()
+
+    assert health()[0] == health("--max-wait=1h", "--ignore=backlog")[0] == 0
+    assert health(argument)[::2] == (1, f"unhealthy: {kind}")
+    assert [each.kind for each in problems(thresholds=Thresholds(strict=[kind]))] == [kind]
+
+
+def test_a_named_threshold_is_about_all_runs_and_holds_in_python_too():
+    report_worker()
+    add_runs(["acme"], 5, "failed", finished_at=ago(0))
+    add_runs(["globex"], 95, "completed", finished_at=ago(0))
+
+    for percent, count in ((4, 1), (6, 0)):
+        assert health(max_failure_percent=percent)[0] == count
+        assert len(problems(thresholds=Thresholds(max_failure_percent=percent))) == count

@@ -20,7 +20,7 @@ from tenantfair.management.base import Answer, DomainCommand, add_common_argumen
 from tenantfair.management.output import as_table, json_value
 from tenantfair.management.values import duration
 from tenantfair.monitoring import Count, Problem, Thresholds, Totals, Wait, findings
-from tenantfair.monitoring.findings.records import DURATIONS, KINDS, RECENT_MINUTES
+from tenantfair.monitoring.findings.records import DURATIONS, KINDS, RECENT_MINUTES, THRESHOLD_OF
 from tenantfair.quantities import DAY, HOUR
 
 _seconds: Final = duration(0, 365 * DAY)
@@ -40,6 +40,10 @@ _HELP: Final = {
 }
 
 
+class _Default(int):
+    """Tells a threshold's default from the same number on the command line."""
+
+
 class Command(DomainCommand):
     help = (
         "Say whether workers and tasks are healthy, for probes and alerts. Reads a bounded number of rows and"
@@ -57,7 +61,7 @@ class Command(DomainCommand):
             parser.add_argument(
                 f"--{name.replace('_', '-')}",
                 type=_or_off(_seconds if is_time else row_limit),
-                default=default,
+                default=_Default(default) if name in THRESHOLD_OF.values() else default,
                 metavar="DURATION" if is_time else "N",
                 help=f"{what}, or 'off' (default: {default_text})",
             )
@@ -77,9 +81,11 @@ class Command(DomainCommand):
         add_common_arguments(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        with exit_codes():
-            thresholds = Thresholds(**{name: _threshold(name, options[name]) for name in _HELP})
         only, ignored = (_given_kinds(options[name]) for name in ("only", "ignore"))
+        given = [kind for kind, name in THRESHOLD_OF.items() if not isinstance(options[name], _Default)]
+        with exit_codes():
+            limits = {name: _threshold(name, options[name]) for name in _HELP}
+            thresholds = Thresholds(strict=(*only, *given), **limits)
         kinds = [kind for kind in only or KINDS if kind not in ignored]
         self.on_each(options, partial(_probe, thresholds, kinds, options))
 
@@ -110,6 +116,8 @@ def _probe(thresholds: Thresholds, kinds: list[str], options: dict[str, Any], al
 
 
 def _threshold(name: str, value: Any) -> Any:
+    if isinstance(value, _Default):
+        return int(value)
     return timedelta(seconds=value) if name in DURATIONS and isinstance(value, int | float) else value
 
 

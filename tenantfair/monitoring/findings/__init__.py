@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final
 
 from tenantfair.db.plans import index_scans_only
-from tenantfair.exceptions import InvalidOption
 from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.findings import connections, dropped, failures, pauses, schedules, slow, workers
 from tenantfair.monitoring.findings.records import (
@@ -20,8 +19,8 @@ from tenantfair.monitoring.findings.records import (
     Kind,
     Problem,
     Thresholds,
+    known_kinds,
 )
-from tenantfair.quantities import shown
 
 __all__ = ["KINDS", "PROBLEM_KINDS", "WARNING_KINDS", "Problem", "Thresholds", "find", "problems", "warnings"]
 
@@ -95,9 +94,5 @@ def find(
 
 
 def _chosen(kinds: Collection[str] | None, among: tuple[Kind, ...]) -> list[Kind]:
-    if kinds is not None and (isinstance(kinds, str) or not isinstance(kinds, Collection)):
-        raise InvalidOption("kinds", f"kinds is a list of names, not {shown(kinds)}")
-    for kind in kinds or ():
-        if kind not in KINDS:
-            raise InvalidOption("kinds", f"a kind is one of {', '.join(KINDS)}, not {shown(kind)}")
-    return [kind for kind in among if kinds is None or kind in kinds]
+    named = among if kinds is None else known_kinds(kinds, "kinds")
+    return [kind for kind in among if kind in named]

@@ -4,7 +4,7 @@ They read the runs themselves, so a finding ends when its runs are retried or ca
 stand in for runs that have been pruned.
 
 Failures are a problem if they are too many even without the tenant that has the most. Otherwise they are a
-warning about that tenant.
+warning about that tenant, unless the thresholds are strict.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def rising(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         expected = max(finished * max(usual * rise, _SMALLEST_FRACTION), _FEWEST_FAILURES - 1)
         if (
             failed > expected
-            and _of_others(figures, failed, since) > expected
+            and (thresholds.is_strict("failures_rising") or _of_others(figures, failed, since) > expected)
             and not _were_retried(figures, since)
         ):
             message = f"{message}; before that, {usual:.0%}."
@@ -111,7 +111,11 @@ def lasting(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     latest = _first(_failures(figures), "at")
     if figures.among is not None:
         found = _of_any_tenant(figures, latest, percent)
-    elif not (found := _of_service(figures, latest, percent)):
+    elif thresholds.is_strict("runs_failing"):
+        found = _of_stored(figures, latest, None, percent) or _of_counted(figures, percent)
+    else:
+        found = _of_service(figures, latest, percent)
+    if not found and figures.among is None:
         own = _of_any_tenant(figures, latest, max(percent, _TENANT_PERCENT))
         found = replace(own, is_contained=True) if own else _of_counted(figures, percent)
     if found:
@@ -258,12 +262,16 @@ def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     # A checkpoint resets the count of starts, and shows that the running attempt gets further.
     stuck = [row for row in rows if row["claimed_by"] is None or row["claim_attempts"]]
     looping = [row for row in stuck if not row["claim_abandons"]]
-    if len(looping) >= _FEWEST_FAILURES or any(row["in_a_row"] >= _ENDLESS for row in looping):
+    is_strict = thresholds.is_strict("retry_loop")
+    if len(looping) >= (1 if is_strict else _FEWEST_FAILURES) or any(
+        row["in_a_row"] >= _ENDLESS for row in looping
+    ):
         text = f"Runs that fail again and again: {_counted(looping, is_cut)}."
         found = of_runs("retry_loop", looping, text, figures, is_cut=is_cut)
         worst = _of_worst_tenant(looping, figures)
         tenant = worst[0]["scope_key"] if worst else None
-        if not _is_much_of_their_tasks(figures, [row for row in looping if row["scope_key"] != tenant]):
+        of_others = [row for row in looping if row["scope_key"] != tenant]
+        if not (is_strict or _is_much_of_their_tasks(figures, of_others)):
             found = replace(
                 found, is_contained=True, scope_key=tenant if 2 * len(worst) > len(looping) else None
             )

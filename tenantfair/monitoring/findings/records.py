@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import KW_ONLY, dataclass, fields
 from datetime import datetime, timedelta
 from typing import Final, Literal, get_args
@@ -67,6 +68,19 @@ DURATIONS: Final = ("max_stall", "max_wait", "max_run_time", "max_batch_age")
 # Failures are judged over this many minutes.
 RECENT_MINUTES: Final = 5
 
+# The thresholds of the kinds that one tenant cannot cause by default.
+THRESHOLD_OF: Final = {"runs_failing": "max_failure_percent", "failures_rising": "max_failure_rise"}
+
+
+def known_kinds(kinds: object, option: str) -> tuple[str, ...]:
+    """Return `kinds` as a tuple. Raises `InvalidOption` for `option` unless it is a list of kinds."""
+    if isinstance(kinds, str) or not isinstance(kinds, Collection):
+        raise InvalidOption(option, f"{option} is a list of names, not {shown(kinds)}")
+    for kind in kinds:
+        if kind not in KINDS:
+            raise InvalidOption(option, f"a kind is one of {', '.join(KINDS)}, not {shown(kind)}")
+    return tuple(kinds)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Thresholds:
@@ -89,9 +103,12 @@ class Thresholds:
     max_run_time: timedelta | None = timedelta(minutes=30)
     # How long a batch may be open without a warning.
     max_batch_age: timedelta | None = timedelta(days=1)
+    # The kinds that are problems even if only one tenant causes them.
+    strict: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
-        for field in fields(self):
+        object.__setattr__(self, "strict", known_kinds(self.strict, "strict"))
+        for field in (each for each in fields(self) if each.name != "strict"):
             value = getattr(self, field.name)
             kind = timedelta if field.name in DURATIONS else int
             if kind is timedelta and isinstance(value, str):
@@ -103,6 +120,13 @@ class Thresholds:
             if value is not None and (type(value) is not kind or value < kind(0)):
                 message = f"{field.name} is None or a non-negative {kind.__name__}, not {shown(value)}"
                 raise InvalidOption(field.name, message)
+
+    def is_strict(self, kind: Kind) -> bool:
+        """Return whether the caller has named `kind`, or has changed its threshold."""
+        name = THRESHOLD_OF.get(kind)
+        return kind in self.strict or (
+            name is not None and getattr(self, name) != getattr(Thresholds(), name)
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,14 +24,16 @@ def broken(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         found = _about("schedule_not_firing", first, stuck, "does not fire", first.error)
         # A tick that is overdue without an error is the workers' fault.
         is_own_fault = all(each.is_stuck for each in stuck)
-        yield replace(found, is_contained=is_own_fault and _are_of_one_tenant(stuck, figures))
+        is_contained = is_own_fault and _are_of_one_tenant(stuck, figures)
+        yield replace(found, is_contained=is_contained and not thresholds.is_strict(found.kind))
     if skipping := [each for each in schedules if each.error and not each.is_stuck]:
         yield _about("schedule_skipping", skipping[0], skipping, "missed its last tick", skipping[0].error)
     if failing := [each for each in schedules if each.is_failing]:
         run = next(run for run in failing[0].last_runs if run.outcome in ("failed", "retrying"))
         error = last_error(figures, run_id=run.run_id)
         found = _about("schedule_failing", failing[0], failing, "has only failed runs lately", error)
-        yield replace(found, is_contained=_are_of_one_tenant(failing, figures))
+        is_contained = _are_of_one_tenant(failing, figures)
+        yield replace(found, is_contained=is_contained and not thresholds.is_strict(found.kind))
 
 
 def _are_of_one_tenant(schedules: Sequence[Status], figures: Figures) -> bool:

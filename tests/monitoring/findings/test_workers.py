@@ -127,7 +127,8 @@ def test_failures_rise_when_their_part_of_the_finished_runs_does(before, recent,
 
 
 @pytest.mark.parametrize(
-    "wrong", [{"max_wait": 60}, {"max_stall": -MINUTE}, {"max_due": -1}, {"max_due": True}]
+    "wrong",
+    [{"max_wait": 60}, {"max_stall": -MINUTE}, {"max_due": -1}, {"max_due": True}, {"strict": ["stall"]}],
 )
 def test_a_wrong_threshold_is_refused(wrong):
     with pytest.raises(InvalidOption, match=next(iter(wrong))):

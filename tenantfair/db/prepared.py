@@ -25,7 +25,6 @@ __all__ = ["fetch", "note_dedicated", "text_array", "uuid_array"]
 # By dedicated connection, the session that has been set up.
 _set_up: Final[WeakKeyDictionary[BaseDatabaseWrapper, object]] = WeakKeyDictionary()
 _columns: Final[dict[str, list[str]]] = {}
-_QUOTED: Final = str.maketrans({'"': r"\"", "\\": r"\\"})
 
 
 class _PreparingCursor(Cursor[tuple[Any, ...]]):
@@ -90,6 +89,11 @@ def uuid_array(values: Sequence[UUID]) -> str:
     return "{" + ",".join([value.hex for value in values]) + "}"
 
 
-def text_array(values: Sequence[str]) -> str:
-    """Return the text of a `text[]`."""
-    return "{" + ",".join(['"' + value.translate(_QUOTED) + '"' for value in values]) + "}"
+def text_array(values: Sequence[str | None]) -> str:
+    """Return the text of a `text[]`. For a long value, psycopg would hold the GIL for seconds."""
+    return "{" + ",".join(map(_element, values)) + "}"
+
+
+def _element(value: str | None) -> str:
+    # Not `str.translate()`, which is as slow as psycopg.
+    return "NULL" if value is None else '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'

@@ -258,7 +258,9 @@ def _store(database: Database, name: str, params: Mapping[str, Any]) -> Settleme
 def _statement(batch: Sequence[Write]) -> tuple[str, Mapping[str, Any]]:
     """Return the name and the parameters of the statement that stores `batch`."""
     if any(row.kind != "completed" for row in batch):
-        return "finish_runs", {name: [getattr(row, name) for row in batch] for name in Write._fields}
+        columns = {name: [getattr(row, name) for row in batch] for name in Write._fields}
+        large = {name: prepared.text_array(columns[name]) for name in ("saved_state", "result")}
+        return "finish_runs", columns | large
     return "complete_runs", {
         "run_id": prepared.uuid_array([row.run_id for row in batch]),
         "claim_token": prepared.uuid_array([row.claim_token for row in batch]),

@@ -116,6 +116,7 @@ def test_nothing_runs_in_a_transaction_that_is_broken() -> None:
         [""],
         ["null", "NULL", '"quoted"', "back\\slash", "a,b", "{}", "[1, 2]", ' "x" ', "\\u00e9", "é\n\t"],
         ['{"a": "\\"\\\\"}'],
+        [None, "NULL"],
     ],
 )
 def test_texts_arrive_as_they_were(values: list[str]) -> None:

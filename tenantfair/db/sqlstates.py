@@ -36,12 +36,16 @@ NOT_ABOUT_A_ROW: Final = (
 _DISCONNECTED: Final = ("08", "57P01", "57P02")
 # Read-only, insufficient resources, starting up, I/O errors.
 _CANNOT_WRITE: Final = (READ_ONLY, "53", "57P03", "58")
-# libpq gives no SQLSTATE for a failure to connect. The last text is PgBouncer's.
+# libpq gives no SQLSTATE for a failure to connect.
 _REFUSALS: Final = (
     "too many clients already",
     "remaining connection slots are reserved",
     "too many connections for",
+    # PgBouncer
     "no more connections allowed",
+    # Supavisor, the pooler of Supabase
+    "Max client connections reached",
+    "MaxClientsInSessionMode",
 )
 
 

@@ -2,6 +2,7 @@
 
 import socket
 
+import psycopg
 import pytest
 from django.db import OperationalError, connection
 
@@ -44,3 +45,15 @@ def test_a_session_that_has_ended_is_one():
     dedicated.open_session(wrapper).close()
 
     assert sqlstates.is_disconnect(error_of(wrapper))
+
+
+@pytest.mark.parametrize(
+    ("text", "is_refusal"),
+    [
+        ("Max client connections reached", True),
+        ("MaxClientsInSessionMode: max clients reached", True),
+        ("Tenant or user not found", False),
+    ],
+)
+def test_a_full_pooler_of_supabase_is_a_refusal(text, is_refusal):
+    assert sqlstates.is_refusal(psycopg.OperationalError(f"connection failed: FATAL:  {text}")) is is_refusal

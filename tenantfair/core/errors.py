@@ -56,6 +56,22 @@ def from_task(error: BaseException) -> BaseException:
     return error
 
 
+def linked(error: BaseException) -> list[BaseException]:
+    """Return `error` with all its causes, contexts and group members, also those that no traceback shows."""
+    found, pending = {}, [error]
+    while pending:
+        if id(current := pending.pop()) not in found:
+            found[id(current)] = current
+            links = (_slot(current, "__cause__"), _slot(current, "__context__"), *_grouped(current, None))
+            pending += [link for link in links if link is not None]
+    return list(found.values())
+
+
+def frames_of(error: BaseException) -> list[FrameType]:
+    """Return the frames of the traceback of `error`."""
+    return [frame for frame, _ in traceback.walk_tb(_slot(error, "__traceback__"))]
+
+
 def _is_callers(entry: TracebackType) -> bool:
     module = f"{entry.tb_frame.f_globals.get('__name__')}."
     # Another framework's entry point is named after its package.
@@ -173,10 +189,10 @@ def _context(error: BaseException) -> Any:
     return None if _slot(error, "__suppress_context__") else _slot(error, "__context__")
 
 
-def _grouped(error: BaseException) -> tuple[BaseException, ...]:
+def _grouped(error: BaseException, most: int | None = _MAX_EXCEPTIONS) -> tuple[BaseException, ...]:
     if not issubclass(type(error), BaseExceptionGroup):
         return ()
-    return tuple(vars(BaseExceptionGroup)["exceptions"].__get__(error)[:_MAX_EXCEPTIONS])
+    return tuple(vars(BaseExceptionGroup)["exceptions"].__get__(error)[:most])
 
 
 def _shortened(text: str) -> str:

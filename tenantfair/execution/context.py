@@ -38,6 +38,7 @@ from tenantfair.conf import get_settings
 from tenantfair.core import payloads, values
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import StaleClaim, TaskTimeout
+from tenantfair.execution import frames
 from tenantfair.execution.control import CallControl
 from tenantfair.runs import UNSET, Outcome
 from tenantfair.runs.outcomes import retry_backoff
@@ -79,6 +80,8 @@ class Attempt:
     def __init__(self, lease: Lease, *, using: str | None, monitor: LeaseMonitor) -> None:
         self.using = using or lease.database or get_settings().database
         self.monitor = monitor
+        # The exceptions with which the task has ended.
+        self.raised: list[BaseException] = []
         self.taken = 0
         self._lease = self._committed = lease
         # The connection of the last checkpoint. It is kept because a coroutine's thread has another one.
@@ -96,6 +99,12 @@ class Attempt:
             is_cut_off = self.monitor.control.is_cut_off and not isinstance(error, TaskTimeout)
             self._verdict = error, is_cut_off or self.monitor.excuses(sign)
         return self._verdict[1]
+
+    def release_errors(self) -> None:
+        """Free what the task's exceptions hold. Call it once the attempt has its outcome."""
+        self._verdict = None
+        while self.raised:
+            frames.release(self.raised.pop())
 
     @property
     def lease(self) -> Lease:

@@ -41,6 +41,7 @@ from tenantfair.execution.context import (
 )
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import SharedCaches
+from tenantfair.execution.leftovers import processes
 from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
 from tenantfair.execution.tracing import traced
 from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry
@@ -190,6 +191,8 @@ class Steps:
             self.context.run(self._course.send, result)
         except BaseException as end:
             return self._outcome(end)
+        finally:
+            self.context.run(self._attempt.release_errors)
         raise AssertionError("an attempt has only one call")
 
     def _outcome(self, end: BaseException) -> Outcome:
@@ -267,6 +270,7 @@ class _Execution:
         try:
             value = self._call(result, transactions)
         except BaseException as error:  # whatever a task raises is one failed attempt
+            self.attempt.raised.append(error)
             if self.attempt.monitor.control.is_abandoned or self._was_stopped_as_lost():
                 return Released(self.attempt.lease, started=True)  # the outcome is dropped
             if is_refused_call(self.task, error):
@@ -299,7 +303,10 @@ class _Execution:
             error = sys.exception()
             if os.getpid() != process:
                 os._exit(_exit_status(error))
-            transactions.end(has_failed=not (error is callers_error or _ended_by(error)))
+            has_failed = not (error is callers_error or _ended_by(error))
+            if has_failed and error is not None:
+                processes.kill_timed_out(self.attempt.monitor.control, error)
+            transactions.end(has_failed=has_failed)
 
     def _was_stopped_as_lost(self) -> bool:
         return self.attempt.monitor.control.is_asked and self.attempt.monitor.lost.is_set()

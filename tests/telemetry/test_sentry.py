@@ -4,6 +4,7 @@ import logging
 import subprocess
 import sys
 import uuid
+import weakref
 from datetime import UTC, datetime
 
 import pytest
@@ -16,6 +17,7 @@ from tenantfair.contrib.sentry import TenantFairIntegration
 from tenantfair.execution import execute
 from tenantfair.runs import Retry
 from tenantfair.runs.log_facts import report_poisoned
+from tests.execution.steps import lease_for
 from tests.execution.test_execute import lease_on
 from tests.telemetry import tasks
 
@@ -123,3 +125,17 @@ def test_the_integration_can_be_imported_before_django_is_set_up():
     code = "import sys, tenantfair.contrib.sentry; sys.exit('tenantfair.models' in sys.modules)"
 
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_a_failure_has_its_local_variables_before_they_are_freed(init):
+    events, references = init(), []
+
+    def fail():
+        rows = {21}
+        references.append(weakref.ref(rows))
+        raise ValueError
+
+    execute(lease_for(fail))
+
+    assert "21" in str(events[0]["exception"]["values"][0]["stacktrace"]["frames"][-1]["vars"]["rows"])
+    assert references[0]() is None

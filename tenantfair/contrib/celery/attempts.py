@@ -31,6 +31,7 @@ from tenantfair.exceptions import StaleClaim, TaskTimeout
 from tenantfair.execution import RunContext, UnknownTask, refusals
 from tenantfair.execution.connections import OpenTransactions
 from tenantfair.execution.context import AttemptEnded
+from tenantfair.execution.leftovers import processes
 from tenantfair.execution.resolve import MOST_MISFITS, require_allowed_module
 from tenantfair.runs.outcomes import Route
 
@@ -104,6 +105,8 @@ def execute(context: RunContext, first: Any) -> Any:
     if traced.state != states.FAILURE or attempt.is_failure_handled:
         # Celery has acted on this end, so it stands even if it came a moment after the limit.
         control.lift_limit()
+    if traced.error is not None:
+        context.running.raised.append(traced.error)
     has_failed = attempt.is_failure_handled and attempt.next_message is None
     if has_failed and isinstance(traced.error, task.throws or ()):
         # The task has done what it was written to do, so its run completes and nobody is alarmed.
@@ -157,6 +160,8 @@ def _guard_connections(task: Task) -> None:
             return function(*args, **kwargs)
         except BaseException as error:
             has_failed = not isinstance(error, TaskPredicate)
+            if has_failed or isinstance(error, Retry):
+                processes.kill_timed_out(attempt.context.running.monitor.control, error)
             raise
         finally:
             attempt.is_in_function = False

@@ -15,9 +15,12 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from multiprocessing.process import BaseProcess
+from types import FrameType
 from typing import Any, Final
 
 from tenantfair import process_table
+from tenantfair.core import errors
+from tenantfair.execution.control import CallControl
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
 from tenantfair.process_table import Process, Table
@@ -77,9 +80,25 @@ def note_wait(owner: Owner) -> None:
     if children := started_by(owner):
         top = sys._current_frames().get(owner.control.thread or 0)
         frames = [frame for frame, _ in traceback.walk_stack(top)] if top else []
-        awaited = [frame.f_locals["self"] for frame in frames if frame.f_code.co_qualname in _WAITS]
-        for child in children:
-            child.is_private |= child.handle() in awaited
+        for child in _awaited(children, frames):
+            child.is_private = True
+
+
+def kill_timed_out(control: CallControl, error: BaseException) -> None:
+    """Kill the processes of the call under `control` whose `TimeoutExpired` is `error` or has led to it.
+
+    The task has awaited their end, so no other run uses them, and its retry would start them again.
+    """
+    children = [child for owner in list(_started) if owner.control is control for child in started_by(owner)]
+    timeouts = [each for each in errors.linked(error) if issubclass(type(each), subprocess.TimeoutExpired)]
+    frames = [frame for each in timeouts for frame in errors.frames_of(each)]
+    _kill([child for child in _awaited(children, frames) if not child.is_private], (), detached_too=True)
+
+
+def _awaited(children: Collection[Child], frames: Collection[FrameType]) -> list[Child]:
+    """Return those of `children` for whose end one of `frames` waits."""
+    handles = [frame.f_locals.get("self") for frame in frames if frame.f_code.co_qualname in _WAITS]
+    return [child for child in children if (handle := child.handle()) is not None and handle in handles]
 
 
 def stop(children: Collection[Child]) -> None:

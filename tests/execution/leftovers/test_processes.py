@@ -22,6 +22,7 @@ from tenantfair.execution.leftovers import processes
 from tenantfair.runs import Retry
 from tenantfair.worker.process.watchdog_process import exists
 from tests.execution.leftovers.rig import wait
+from tests.execution.steps import async_step, step
 from tests.support.worker_parts import until
 
 pytestmark = [
@@ -281,3 +282,31 @@ def test_commands_give_a_task_what_they_give_any_program(attempts):
         ]
 
     assert attempts.run(commands) == commands()
+
+
+@pytest.mark.parametrize("through", [step, async_step], ids=["sync", "async"])
+@pytest.mark.parametrize("method", ["wait", "communicate"])
+@pytest.mark.parametrize("end", ["raises", "wraps", "fails otherwise"])
+def test_only_a_process_whose_timeout_has_failed_the_attempt_is_killed(
+    attempts, make_sleeper, method, end, through
+):
+    awaited, other = make_sleeper(), make_sleeper()
+
+    def time_out():
+        KEPT["other"] = subprocess.Popen(other.argv)
+        process = subprocess.Popen(f"{awaited.line}; true", shell=True, start_new_session=method == "wait")
+        awaited.until_started()
+        other.until_started()
+        try:
+            getattr(process, method)(timeout=0)
+        except subprocess.TimeoutExpired:
+            if end == "raises":
+                raise
+            if end == "wraps":
+                raise ValueError from None
+        raise ValueError
+
+    attempts.start(time_out, through=through)
+
+    assert isinstance(attempts.outcome(), Retry)
+    assert (awaited.is_running, other.is_running) == (end == "fails otherwise", True)

@@ -28,7 +28,7 @@ from tenantfair.conf import Settings, doubtful_retention, get_settings, require_
 from tenantfair.core.cron import misleading_step
 from tenantfair.core.values import queue_problem
 from tenantfair.databases import load_map
-from tenantfair.db import Database
+from tenantfair.db import Database, internals
 from tenantfair.db.integrations import cached_by_cacheops
 from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import ConfigurationError
@@ -46,6 +46,7 @@ def register_checks() -> None:
     register(check_tasks, "tenantfair")
     register(check_periodic, "tenantfair")
     register(check_apps, "tenantfair")
+    register(check_libraries, "tenantfair")
     register(check_frameworks, "tenantfair")
     register(check_database, "tenantfair", Tags.database)
     register(check_deployment, "tenantfair", deploy=True)
@@ -245,6 +246,11 @@ def check_driver(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Chec
         return []
     detail = "psycopg runs in pure Python, which slows all queries of the project"
     return [_warning("tenantfair.W011", detail)]
+
+
+def check_libraries(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Check that the installed libraries have the undocumented names that this package uses (W012)."""
+    return [_warning("tenantfair.W012", problem) for problem in internals.describe_missing()]
 
 
 def _frameworks() -> list[frameworks.Framework]:

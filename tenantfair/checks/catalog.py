@@ -132,5 +132,10 @@ CHECKS: Final = {
             "psycopg runs in pure Python, which slows all queries (`--deploy` only, unless beside psycopg2).",
             'Install "psycopg[binary]" or "psycopg[c]".',
         ),
+        Check(
+            "tenantfair.W012",
+            "An installed library no longer has an undocumented name that tenantfair uses.",
+            "Upgrade tenantfair, or go back to the library's previous version.",
+        ),
     )
 }

@@ -1,41 +1,91 @@
 """Lists the undocumented parts of other packages that this one uses, and wraps some in fallbacks.
 
-These have no fallback. A test looks for each, so that a release which removes one is noticed:
-
-    connection      _close _configure_connection _cursor _named_cursor_idx allow_thread_sharing atomic_blocks
-    connection      autocommit close_at closed_in_transaction create_cursor dec_thread_sharing
-    connection      execute_wrappers get_new_connection in_atomic_block inc_thread_sharing isolation_level
-    connection      make_cursor make_debug_cursor needs_rollback queries_log queries_logged
-    connection      validate_no_broken_transaction
-    session         _adapters lock
-    schema_editor   collect_sql
-    router          allow_migrate
-    QuerySet        _raw_delete
-    Query           combinator distinct has_filters is_sliced order_by where
-    where           WhereNode
-    deletion        Collector
-    Model           _save_table
-    ModelForm       _update_errors
-    OutputWrapper   _out
-    TaskResult      _return_value
-    autoreload      DJANGO_AUTORELOAD_ENV ensure_echo_on get_reloader
-    ArgumentParser  _option_string_actions
-    Signal          _live_receivers
-    asgiref         _restore_context
-    AsyncToSync     executors
-    SyncToAsync     context_to_thread_executor thread_sensitive_context
-
-These have one: what this module uses, Django's `_from_testcase`, and the interpreter's `_shutdown`,
-`_register_atexit` and `_run_exitfuncs`.
+No dependency has an upper bound, so a system check and each starting worker look for those in `_used()`.
+Others have a complete fallback: those of this module's other functions, Django's `_from_testcase`, and the
+interpreter's `_shutdown`, `_register_atexit` and `_run_exitfuncs`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator
+from contextvars import Context
+from io import StringIO
+from pkgutil import resolve_name
+from typing import Any, NamedTuple
 
+import psycopg
+from asgiref import sync
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.adapt import AdaptersMap
+
+from tenantfair.compat import TaskResult
+
+
+class Use(NamedTuple):
+    """The `names` that this package uses on the class or module at the dotted path `owner`."""
+
+    owner: str
+    names: str
+    # For names that only an instance has: makes one, without connecting anywhere.
+    instance: Callable[[Any], object] = lambda owner: owner
+
+
+def _used() -> Iterator[Use]:
+    yield Use(
+        "django.db.backends.postgresql.base.DatabaseWrapper",
+        "_close _configure_connection _cursor _named_cursor_idx allow_thread_sharing atomic_blocks autocommit"
+        " close_at closed_in_transaction create_cursor dec_thread_sharing execute_wrappers get_new_connection"
+        " in_atomic_block inc_thread_sharing make_cursor make_debug_cursor needs_rollback queries_log"
+        " queries_logged validate_no_broken_transaction",
+        lambda kind: kind(dict(connections.settings["default"])),
+    )
+    yield Use("django.core.management.base.OutputWrapper", "_out", lambda kind: kind(StringIO()))
+    yield Use(
+        "django.db.backends.base.schema.BaseDatabaseSchemaEditor",
+        "collect_sql",
+        lambda kind: kind(connections["default"]),
+    )
+    yield Use("django.db.models.Model", "_save_table")
+    yield Use("django.db.models.QuerySet", "_raw_delete")
+    yield Use(
+        "django.db.models.sql.Query",
+        "combinator distinct has_filters is_sliced order_by where",
+        lambda kind: kind(None),
+    )
+    yield Use("django.db.router", "allow_migrate")
+    yield Use("django.dispatch.Signal", "_live_receivers")
+    yield Use("django.forms.ModelForm", "_update_errors")
+    yield Use("django.utils.autoreload", "DJANGO_AUTORELOAD_ENV ensure_echo_on get_reloader")
+    yield Use(f"{TaskResult.__module__}.TaskResult", "_return_value")
+    # libpq refuses this address before it opens a socket.
+    yield Use(
+        "psycopg.Connection", "_adapters lock", lambda kind: kind(psycopg.pq.PGconn.connect(b"invalid"))
+    )
+    yield Use("argparse.ArgumentParser", "_option_string_actions", lambda kind: kind())
+    yield Use("asgiref.sync", "_restore_context")
+    yield Use("asgiref.sync.AsyncToSync", "executors")
+    yield Use("asgiref.sync.SyncToAsync", "context_to_thread_executor thread_sensitive_context")
+
+
+def describe_missing(uses: Iterable[Use] | None = None) -> list[str]:
+    """Return one sentence for each name of `uses` that is gone; by default, for those of `_used()`."""
+    missing = []
+    for owner, names, instance in _used() if uses is None else uses:
+        try:
+            found = instance(resolve_name(owner))
+            missing += [f"{owner}.{name}" for name in names.split() if not hasattr(found, name)]
+        except Exception:  # a changed library may raise anything
+            missing.append(owner)
+    return [f"tenantfair uses {path}, which the installed version lacks" for path in missing]
+
+
+def adopt_locals(context: Context) -> None:
+    """Show this thread the `Local`s that another has set in `context`, which must be the current one.
+
+    asgiref has no public way to do that. Without its function, a task only misses what receivers have set.
+    """
+    getattr(sync, "_restore_context", lambda _: None)(context)
 
 
 def last_commit_hook(connection: BaseDatabaseWrapper) -> tuple[Any, bool]:

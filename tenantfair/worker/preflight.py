@@ -11,7 +11,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from tenantfair.conf import LEAVE_FIFO, doubtful_retention
 from tenantfair.core.values import queue_problem
-from tenantfair.db import Database
+from tenantfair.db import Database, internals
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import pools
 from tenantfair.monitoring.findings.connections import WorkerSize, shortage
@@ -61,6 +61,12 @@ def check_task_processes(config: WorkerConfig) -> None:
     """Warn if the settings ask for task processes, which a worker inside another program cannot start."""
     if config.settings.pool == "processes" and not config.owns_process:
         _warn(config, "POOL is 'processes', but a worker inside a debugger or another program uses threads")
+
+
+def check_libraries(config: WorkerConfig) -> None:
+    """Warn of undocumented names that a library has lost, since a worker runs no system checks."""
+    for problem in internals.describe_missing():
+        _warn(config, problem)
 
 
 def check_retention(config: WorkerConfig) -> None:

@@ -2,24 +2,15 @@
 
 import ast
 import re
-from argparse import ArgumentParser
-from io import StringIO
 from pathlib import Path
 from types import SimpleNamespace
 
+import psycopg
 import pytest
-from asgiref import sync
-from django.core.management.base import OutputWrapper
-from django.db import connection, router
-from django.db.models import Model, QuerySet, deletion
-from django.db.models.sql import Query, where
-from django.dispatch import Signal
-from django.forms import ModelForm
-from django.utils import autoreload
+from django.core.checks import run_checks
 
-from tenantfair.compat import TaskResult
 from tenantfair.db import internals
-from tenantfair.models import Run
+from tenantfair.worker import Worker
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -30,33 +21,45 @@ DOCUMENTED |= {"_base_manager", "_default_manager", "_meta", "_state"}
 
 
 def test_the_parts_without_a_fallback_exist():
-    connection.ensure_connection()
-    owners = {
-        "connection": connection,
-        "session": connection.connection,
-        "schema_editor": connection.schema_editor(),
-        "router": router,
-        "QuerySet": QuerySet,
-        "Query": Query(Run),
-        "where": where,
-        "deletion": deletion,
-        "Model": Model,
-        "ModelForm": ModelForm,
-        "OutputWrapper": OutputWrapper(StringIO()),
-        "TaskResult": TaskResult,
-        "autoreload": autoreload,
-        "ArgumentParser": ArgumentParser(),
-        "Signal": Signal,
-        "asgiref": sync,
-        "AsyncToSync": sync.AsyncToSync,
-        "SyncToAsync": sync.SyncToAsync,
-    }
-    rows = [line.split() for line in re.findall(r"^    (.+)$", internals.__doc__, re.MULTILINE)]
+    assert internals.describe_missing() == []
 
-    assert {owner for owner, *_ in rows} == owners.keys()
-    assert [
-        (owner, name) for owner, *names in rows for name in names if not hasattr(owners[owner], name)
-    ] == []
+
+@pytest.mark.parametrize(
+    "path",
+    ["django.db.models.QuerySet._raw_delete", "asgiref.sync._restore_context", "django.forms.ModelForm"],
+)
+def test_the_system_check_and_a_starting_worker_name_what_a_library_has_lost(monkeypatch, caplog, path):
+    monkeypatch.delattr(path)
+
+    (message,) = run_checks(tags=["tenantfair"], databases=[])
+
+    assert (message.id, f" {path}," in message.msg) == ("tenantfair.W012", True)
+    assert Worker(until_idle=True, listen=False).run() == 0
+    assert path in caplog.text
+
+
+def test_a_name_that_is_only_assigned_is_missed_too(monkeypatch):
+    original = psycopg.Connection.__init__
+
+    def renaming(self, *args):
+        original(self, *args)
+        del self._adapters
+
+    monkeypatch.setattr(psycopg.Connection, "__init__", renaming)
+
+    assert "psycopg.Connection._adapters" in "".join(internals.describe_missing())
+
+
+def test_no_private_name_is_imported_from_a_library_without_an_upper_bound():
+    imported = [
+        f"{node.module}.{each.name}"
+        for path in SOURCE.parents[1].rglob("*.py")
+        for node in ast.parse(path.read_text()).body
+        if isinstance(node, ast.ImportFrom)
+        for each in node.names
+    ]
+
+    assert [name for name in imported if re.match(r"(?!tenantfair|celery).*\._(?!_)", name)] == []
 
 
 def test_every_private_name_of_another_package_is_listed():

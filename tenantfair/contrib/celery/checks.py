@@ -12,10 +12,11 @@ from django.core.checks import CheckMessage, Error, Warning
 from kombu.common import Broadcast
 
 from tenantfair.conf import get_settings
-from tenantfair.contrib.celery import lifecycle, options
+from tenantfair.contrib.celery import internals, lifecycle, options
 from tenantfair.contrib.celery.messages import PREFIX
 from tenantfair.contrib.celery.publishing import is_sent_at_once
 from tenantfair.contrib.celery.tasks import loaded_app
+from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
 
@@ -46,13 +47,20 @@ def check_app() -> list[CheckMessage]:
         options.first_priority()
     except ConfigurationError as error:
         return [Error(str(error), id="tenantfair.E201")]
-    messages = [*_broker(app), *_unused_settings(app)]
+    messages = [*_private_names(app), *_broker(app), *_unused_settings(app)]
     try:
         messages += [*_unused_code(loaded_app()), *_locks(app)]
     except Exception as error:  # a warning, because only workers need to import every task
         detail = f"Celery's tasks cannot be imported: {type(error).__name__}: {error}"
         messages.append(Warning(detail, hint="No worker will start here.", id="tenantfair.W202"))
     return [*messages, *_priorities(app)]
+
+
+def _private_names(app: Celery) -> Iterator[CheckMessage]:
+    for problem in describe_missing(internals.used(app)):
+        yield Warning(
+            problem, hint='Install a Celery that "tenantfair[celery]" allows.', id="tenantfair.W012"
+        )
 
 
 def _broker(app: Celery) -> Iterator[CheckMessage]:

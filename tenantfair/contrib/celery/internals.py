@@ -7,9 +7,29 @@ from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 from typing import Any
 
-from celery import Celery
-from celery._state import _get_active_apps
+from celery import Celery, _state
+from celery.backends.base import DisabledBackend
 from celery.fixups.django import DjangoFixup
+
+from tenantfair.db.internals import Use
+
+
+def used(app: Celery) -> Iterator[Use]:
+    """Yield the private names that this package reads or overrides, for the system check."""
+    yield Use("celery._state", "_get_active_apps")
+    yield Use("celery.Celery", "_fixups", lambda _: app)
+    yield Use("celery.app.trace.TraceInfo", "_log_error")
+    if fixups := [each for each in getattr(app, "_fixups", ()) if isinstance(each, DjangoFixup)]:
+        yield Use("celery.fixups.django.DjangoFixup", "_worker_fixup", lambda _: fixups[0])
+    yield Use(
+        "celery.result.AsyncResult",
+        "_cache _maybe_set_cache",
+        lambda kind: kind("id", DisabledBackend(app), app=app),
+    )
+    yield Use(
+        "celery.backends.base.BaseKeyValueStoreBackend",
+        "_delete_group _forget _get_task_meta_for _restore_group _save_group _store_result",
+    )
 
 
 @contextmanager
@@ -18,7 +38,7 @@ def without_django_fixup(app: Celery) -> Iterator[None]:
     inert = SimpleNamespace(validate_models=lambda: None, install=lambda: None)
     with ExitStack() as stack:
         # Signals reach the fixups of all apps in the process.
-        for fixup in [fixup for each in {app, *_get_active_apps()} for fixup in each._fixups]:
+        for fixup in [fixup for each in {app, *_state._get_active_apps()} for fixup in each._fixups]:
             if isinstance(fixup, DjangoFixup):
                 stack.callback(setattr, fixup, "worker_fixup", fixup._worker_fixup)
                 fixup.worker_fixup = inert

@@ -14,10 +14,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, _restore_context, sync_to_async
+from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, sync_to_async
 from django.dispatch import Signal
 
 from tenantfair.compat import signals, task_backends
+from tenantfair.db.internals import adopt_locals
 from tenantfair.execution.context import Attempt, AttemptEnded
 from tenantfair.execution.execute import Call, Steps
 from tenantfair.execution.leftovers import attempts, owners, processes
@@ -120,7 +121,7 @@ class LoopAttempt:
     def _start(self, call: Call) -> None:
         """Create the task, in the attempt's context."""
         context = self._steps.context
-        _restore_context(context)  # asgiref hides the `Local`s of a context that comes from another thread
+        adopt_locals(context)
         # As `async with` would, but with our own executor, which older versions of asgiref do not take.
         self._sensitive = ThreadSensitiveContext()
         SyncToAsync.thread_sensitive_context.set(self._sensitive)
@@ -175,7 +176,7 @@ class LoopAttempt:
     def _end(self, task: asyncio.Task[Any], *, is_in_thread: bool) -> None:
         context = self._steps.context
         if is_in_thread:
-            context.run(_restore_context, context)
+            context.run(adopt_locals, context)
         if (sessions := self._companion.sessions) is not None:
             sessions.is_ending = True
         context.run(owners.awaited.set, None)

@@ -121,3 +121,8 @@ def test_what_task_processes_honour_is_not_reported(conf, settings):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "POOL": "processes"}
     conf["worker_max_tasks_per_child"] = conf["task_soft_time_limit"] = 10
     assert ids() == []
+
+
+def test_a_private_name_that_celery_has_lost_is_reported(monkeypatch):
+    monkeypatch.delattr("celery.result.AsyncResult._maybe_set_cache")
+    assert ids() == ["W012"]

@@ -179,6 +179,7 @@ class Worker:
                 _refuse_open_transaction(alias)
                 # Before anything is connected: another driver would reject our connection options.
                 Database(alias).require_postgresql()
+            preflight.check_libraries(self.config)
             preflight.check_retention(self.config)
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)
@@ -412,6 +413,8 @@ class Worker:
             self._log.warning("worker_retired", message, self.config.worker_id)
         else:
             message = "Worker %s has given back the runs that did not end in time"
+            if self.postponed:
+                message = "Worker %s ends its process; the runs that did not end in time are then given back"
             self._log.warning("worker_abandoned", message, self.config.worker_id)
         return EXIT_UNDRAINED
 

@@ -139,10 +139,12 @@ def reading(folder: Path, database: str, packages: Path) -> Iterator[Reader]:
     }
     drop = sql.SQL("DROP DATABASE IF EXISTS {} WITH (FORCE)").format(sql.Identifier(database))
     environment = {
-        name: value for name, value in os.environ.items() if not name.startswith(("DJANGO_", "PG"))
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith(("DJANGO_", "PG", "PYTHONUNBUFFERED"))
     }
     environment |= {f"PG{name.upper()}": value for name, value in server.items()}
-    environment |= {"PYTHONPATH": str(packages), "PYTHONUNBUFFERED": "1"}
+    environment |= {"PYTHONPATH": str(packages)}
     with psycopg.connect(**server, dbname="postgres", autocommit=True) as connection:
         connection.execute(drop)
         connection.execute(sql.SQL("CREATE DATABASE {}").format(sql.Identifier(database)))

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 @pytest.fixture
 def patient(monkeypatch):
     """Wait for the tasks' clean-up however slow the machine is."""
-    monkeypatch.setattr(timeouts, "_UNWINDING_SECONDS", LONGEST_WAIT_SECONDS)
+    monkeypatch.setattr(timeouts, "UNWINDING_SECONDS", LONGEST_WAIT_SECONDS)
     monkeypatch.setattr("tenantfair.worker.worker._CUT_OFF_SECONDS", 2 * LONGEST_WAIT_SECONDS)
 
 

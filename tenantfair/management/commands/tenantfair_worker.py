@@ -8,14 +8,17 @@ import sys
 from argparse import ArgumentParser, ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from collections.abc import Iterable
 from contextlib import suppress
+from io import TextIOWrapper
 from pathlib import Path
 from typing import Any, Final, NoReturn, get_args
 
 from django.conf import settings as django_settings
 from django.core.management.base import BaseCommand, CommandError, CommandParser, DjangoHelpFormatter
+from django.db import Error, connections
 
+from tenantfair import schema
 from tenantfair.conf import Pool, get_settings, require_default_cap
-from tenantfair.exceptions import ConfigurationError, InactiveEngine
+from tenantfair.exceptions import ConfigurationError, InactiveEngine, SchemaMismatch
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, command_error, exit_codes, require_alias
 from tenantfair.management.values import duration, integer, size
 from tenantfair.quantities import DAY, HOUR
@@ -23,8 +26,14 @@ from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS, quiet_framework
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
 from tenantfair.worker.config import logger as worker_logger
 from tenantfair.worker.process.children import Death
-from tenantfair.worker.process.commands import command_line, is_debugged, is_own_command_line, own_environment
-from tenantfair.worker.process.exit import exit_now
+from tenantfair.worker.process.commands import (
+    command_line,
+    given_environment,
+    given_folder,
+    is_debugged,
+    is_own_command_line,
+)
+from tenantfair.worker.process.exit import exit_into, exit_now
 from tenantfair.worker.process.main import WorkerProcess
 from tenantfair.worker.process.reloading import Reloader, is_first_start
 from tenantfair.worker.process.settling import Settler
@@ -100,11 +109,10 @@ class Command(BaseCommand):
             if self._process is not None:
                 self._process.limit_exit(code)
 
-    def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
-        kwargs.setdefault("formatter_class", _HelpFormatter)
-        return super().create_parser(prog_name, subcommand, **kwargs)
-
     def add_arguments(self, parser: CommandParser) -> None:
+        # Not through `create_parser()`: django-configurations replaces that, and takes no keywords.
+        if parser.formatter_class is DjangoHelpFormatter:
+            parser.formatter_class = _HelpFormatter
         _add_flags(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -120,6 +128,8 @@ class Command(BaseCommand):
         options |= process.options
         options["database"] = _aliases(options["database"])
         _show_log(options["verbosity"])
+        if isinstance(sys.stdout, TextIOWrapper):
+            sys.stdout.reconfigure(line_buffering=True)  # or a task's `print()` waits for the worker's end
         launcher.serve_if_asked()
         needs_supervisor = options["processes"] or options["pool"] == "processes"
         can_repeat = self._owns_process and is_own_command_line()
@@ -154,6 +164,9 @@ class Command(BaseCommand):
                 if options["processes"]:
                     raise
                 self.stderr.write(self.style.ERROR(f"{error} Waiting for a change."))
+                if isinstance(error.__cause__, SchemaMismatch):  # `migrate` changes no file
+                    reloader.wait(lambda: process.stops or _is_migrated(options["database"]))
+                    reloader.note_change()
             if code == EXIT_DRAINED and not (options["processes"] or process.is_to_be_replaced):
                 reloader.wait(lambda: process.stops)
         if reloader.should_restart:
@@ -226,18 +239,22 @@ def _settle(process: WorkerProcess, death: Death) -> NoReturn:
 def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
     if is_first_start():
         _require_settings()
-    command, environment = command_line(), own_environment()
-    if not repeat_command_line:
-        if "DJANGO_SETTINGS_MODULE" not in environment:
-            raise CommandError("--processes and --pool need DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
-        command = [sys.executable, "-m", "django", "tenantfair_worker"]
-        environment["PYTHONPATH"] = os.pathsep.join(sys.path)
-    supervisor = Supervisor(command, environment, {name: options[name] for name in _CHILD_OPTIONS})
+    if repeat_command_line:
+        command, environment, folder = command_line(), given_environment(), given_folder()
+    elif "DJANGO_SETTINGS_MODULE" in os.environ:
+        # The caller's code does not run again, so the children need what it has set up.
+        command, folder = [sys.executable, "-m", "django", "tenantfair_worker"], None
+        environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+    else:
+        raise CommandError("--processes and --pool need DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
+    if options["health_file"]:  # the project's clean-up may change the folder
+        options["health_file"] = Path(options["health_file"]).absolute()
+    supervisor = Supervisor(command, environment, folder, {name: options[name] for name in _CHILD_OPTIONS})
     if options["processes"]:
         log.info("supervisor_started", "Supervising %d worker processes", options["processes"])
     if repeat_command_line and not is_debugged():
         with exit_codes():
-            supervisor.replace_process()
+            exit_into(supervisor.prepare_replacement())
     if (code := supervisor.run()) != EXIT_DRAINED:
         raise CommandError(f"A worker process ended with exit code {code}.", returncode=code)
 
@@ -248,6 +265,17 @@ def _aliases(given: str | Iterable[str] | None) -> list[str] | None:
     for alias in aliases:
         require_alias(alias)
     return aliases or None
+
+
+def _is_migrated(aliases: list[str] | None) -> bool:
+    try:
+        for alias in aliases or get_settings().aliases:
+            schema.verify(alias)
+    except (Error, SchemaMismatch):
+        return False
+    finally:
+        connections.close_all()
+    return True
 
 
 def _require_settings() -> None:

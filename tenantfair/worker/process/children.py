@@ -76,7 +76,13 @@ class Child:
     """One process. It is sent its options, and then counts of signals, "retire" and records to log."""
 
     def __init__(
-        self, command: Sequence[str], environment: Mapping[str, str], file: IO[bytes], *, has_input: bool
+        self,
+        command: Sequence[str],
+        environment: Mapping[str, str],
+        folder: str | None,
+        file: IO[bytes],
+        *,
+        has_input: bool,
     ) -> None:
         self.file = file
         self._connection, theirs = Pipe()
@@ -86,6 +92,7 @@ class Child:
             self.process = subprocess.Popen(  # noqa: S603 - this command again
                 command,
                 env={**environment, VARIABLE: " ".join(map(str, passed))},
+                cwd=folder,
                 stdin=None if has_input else subprocess.DEVNULL,
                 pass_fds=passed,
                 start_new_session=True,
@@ -100,6 +107,11 @@ class Child:
         self.is_dismissed = False
         self._alive_at = 0.0
         self._silent_checks = 0
+
+    @property
+    def has_reported(self) -> bool:
+        """Whether any report has arrived. The project's own code can end the process before the first."""
+        return self.reported_at > -math.inf
 
     def send(self, message: object) -> None:
         """Send a message, unless the process has ended."""

@@ -1,4 +1,4 @@
-"""The command lines and environments with which a worker's command starts further processes.
+"""The command lines, environments and folders with which a worker's command starts further processes.
 
 Paths are resolved once, so that all processes run one release even after a symbolic link is switched.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
@@ -27,21 +28,46 @@ def is_debugged() -> bool:
 
 def command_line() -> list[str]:
     """Return the command line of this process, with the interpreter's options."""
-    arguments = sys.orig_argv[1:]
-    script = getattr(sys.modules["__main__"], "__file__", None) or ""
+    arguments, script = sys.orig_argv[1:], _script()
     if sys.argv[0] in arguments and Path(script).name == Path(sys.argv[0]).name:
         arguments[arguments.index(sys.argv[0])] = _in_resolved_folder(script)
     return [_in_resolved_folder(sys.executable), *arguments]
 
 
-def own_environment() -> dict[str, str]:
-    """Return the environment in which `command_line()` starts as this process did."""
-    paths = os.environ["PYTHONPATH"].split(os.pathsep) if os.environ.get("PYTHONPATH") else []
+def given_folder() -> str | None:
+    """Return the folder in which this process was started, if it is known to have left it.
+
+    Python puts that folder in front of a relative script's path, and of `sys.path` with `-m`. `PWD`
+    proves nothing, because process managers change the folder without it.
+    """
+    with suppress(OSError):  # a folder has been deleted
+        folder, script, typed = os.getcwd(), _script(), os.sep + sys.argv[0]
+        if sys.argv[0] in sys.orig_argv and script.endswith(typed):
+            folder = script.removesuffix(typed) or os.sep
+        elif "-m" in sys.orig_argv and not sys.flags.safe_path and folder not in sys.path:
+            folder = sys.path[0]
+        if os.path.isdir(folder) and not os.path.samefile(folder, os.curdir):
+            return folder
+    return None
+
+
+def given_environment() -> dict[str, str]:
+    """Return the environment in which this process was started. Only Linux remembers it."""
+    environment = dict(os.environ)
+    with suppress(OSError):
+        entries = os.fsdecode(Path("/proc/self/environ").read_bytes()).removesuffix("\0").split("\0")
+        # setproctitle overwrites this memory with its padding.
+        if all("=" in entry[1:] for entry in entries):
+            environment = dict(entry.split("=", 1) for entry in reversed(entries))
+    paths = environment["PYTHONPATH"].split(os.pathsep) if environment.get("PYTHONPATH") else []
     # Releases of `opentelemetry-instrument` before mid-2026 take their hook off PYTHONPATH once it has run.
     hook = os.path.dirname(getattr(sys.modules.get("sitecustomize"), "__file__", None) or "")
     if hook.endswith("/opentelemetry/instrumentation/auto_instrumentation") and hook not in paths:
         paths.insert(0, hook)
-    return os.environ | ({"PYTHONPATH": os.pathsep.join(map(_resolved, paths))} if paths else {})
+    if paths:
+        folder = given_folder() or os.curdir
+        environment["PYTHONPATH"] = os.pathsep.join(_resolved(os.path.join(folder, each)) for each in paths)
+    return environment
 
 
 def without_project(module: str) -> tuple[list[str], dict[str, str]]:
@@ -49,6 +75,10 @@ def without_project(module: str) -> tuple[list[str], dict[str, str]]:
     paths = map(_resolved, [*sys.path, str(Path(__file__).parents[3])])
     command = [_in_resolved_folder(sys.executable), "-SPc", f"from {module} import main; main()"]
     return command, os.environ | {"PYTHONPATH": os.pathsep.join(paths)}
+
+
+def _script() -> str:
+    return getattr(sys.modules["__main__"], "__file__", None) or ""
 
 
 def _in_resolved_folder(path: str) -> str:

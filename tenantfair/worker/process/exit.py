@@ -11,6 +11,7 @@ import faulthandler
 import logging
 import multiprocessing
 import os
+import signal
 import sys
 import threading
 import time
@@ -21,6 +22,7 @@ from typing import Final, NoReturn
 from tenantfair.execution import leftovers
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
+from tenantfair.worker.process.exit_codes import EXIT_FORCED
 from tenantfair.worker.process.signals import on_next_stop
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
@@ -29,6 +31,8 @@ log = EventLog(logging.getLogger("tenantfair.worker"))
 _GRACE_SECONDS: Final = 1.0
 # How long after its deadline a process is aborted if no Python code can run in it.
 _FROZEN_SECONDS: Final = 5.0
+# The most that the clean-up of the command's first setup may delay its workers.
+_CLEAN_UP_SECONDS: Final = 10
 STDERR: Final = 2
 
 
@@ -79,18 +83,47 @@ def limit_exit(code: int, deadline: float) -> None:
 
     # Started now, because no thread can be started once the interpreter exits.
     call_later(0.0, watch)
-    # Unlike `atexit` hooks, these run before threads and pools are joined, the latest first.
-    if (register := getattr(threading, "_register_atexit", None)) is None:
+    if not _call_before_joining(begin):
         exiting.set()
-    else:
-        register(begin)
 
 
-def run_exit_hooks() -> None:
+def exit_into(replace: Callable[[], NoReturn]) -> NoReturn:
+    """Leave the program through its `finally` blocks and `atexit` hooks, and then call `replace`.
+
+    It does not wait for threads, because one that the project's setup has started may never end.
+    """
+
+    def finish(*_: object) -> NoReturn:
+        signal.alarm(0)
+        for stream in (sys.stdout, sys.stderr):
+            with suppress(Exception):  # a hook may have closed it
+                stream.flush()
+        replace()
+
+    def clean_up() -> None:
+        run_exit_hooks(joins_threads=False)
+        finish()
+
+    signal.signal(signal.SIGALRM, finish)
+    signal.alarm(_CLEAN_UP_SECONDS)
+    if not _call_before_joining(clean_up):
+        clean_up()
+    # The code shows only if the project prevents the replacement, as with `os._exit()`.
+    raise SystemExit(EXIT_FORCED)
+
+
+def _call_before_joining(function: Callable[[], None]) -> bool:
+    """Have the interpreter's exit call `function` before it joins threads. Return False if it cannot."""
+    if (register := getattr(threading, "_register_atexit", None)) is not None:
+        register(function)
+    return register is not None
+
+
+def run_exit_hooks(*, joins_threads: bool = True) -> None:
     """Join threads and pools and run `atexit` hooks, as an exit does; skip what this Python lacks."""
-    for module, name in ((threading, "_shutdown"), (atexit, "_run_exitfuncs")):
-        if (hooks := getattr(module, name, None)) is not None:
-            hooks()
+    if joins_threads:
+        getattr(threading, "_shutdown", lambda: None)()
+    getattr(atexit, "_run_exitfuncs", lambda: None)()
 
 
 def kill_children() -> None:

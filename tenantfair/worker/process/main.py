@@ -25,7 +25,7 @@ from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
 from tenantfair.worker.config import logger
 from tenantfair.worker.process import project_metrics
 from tenantfair.worker.process.children import DUMP_SIGNAL, VARIABLE, Report
-from tenantfair.worker.process.commands import command_line, is_debugged, own_environment
+from tenantfair.worker.process.commands import command_line, given_environment, is_debugged
 from tenantfair.worker.process.exit import STDERR, abort_if_frozen, call_later, exit_now, limit_exit
 from tenantfair.worker.task_processes.launcher import Launcher
 
@@ -45,7 +45,8 @@ class WorkerProcess:
         self.options: dict[str, Any] = {}
         self.stops = 0
         self._worker: Worker | None = None
-        self._environment = own_environment()
+        self._environment = given_environment()
+        self._environment.pop(VARIABLE, None)
         self._sending = threading.Lock()
         self._overrides: dict[str, Any] = {}
         if descriptors:
@@ -88,7 +89,9 @@ class WorkerProcess:
             is_first, phase = self.options["number"] == 1, self.options["phase"]
             worker.lifecycle = Lifecycle(is_first, phase, lambda: self.is_to_be_replaced)
             worker.tables = _report_of(worker).tables(self.file)
-            worker.isolate_with(Launcher(command_line(), self._environment, preload=self.options["preload"]))
+            # A supervisor of 0.4.0 sends no folder.
+            folder, preload = self.options.get("folder"), self.options["preload"]
+            worker.isolate_with(Launcher(command_line(), self._environment, folder, preload=preload))
             project_metrics.offer(socket.socket(fileno=self._metrics), worker.config.aliases)
             faulthandler.register(DUMP_SIGNAL, STDERR, chain=True)
         else:
@@ -123,6 +126,8 @@ class WorkerProcess:
             exit_now(EXIT_DRAINED, (lambda: os.killpg(0, signal.SIGKILL)) if is_orphan else None)
         if code == EXIT_FORCED:
             message = "Forced to stop; running tasks were cut off."
+        elif worker.postponed:
+            message = "Not drained in time; the remaining runs are given back once this process has ended."
         elif worker.has_cut_off:
             message = "Not drained in time; the remaining runs were given back."
         else:

@@ -14,7 +14,7 @@ from typing import Final, NoReturn, Self
 
 from django.utils import autoreload
 
-from tenantfair.worker.process.commands import command_line, own_environment
+from tenantfair.worker.process.commands import command_line, given_environment, given_folder
 from tenantfair.worker.process.exit import call_later, exit_now, run_exit_hooks, seconds_left
 from tenantfair.worker.process.signals import StopRequests
 
@@ -37,8 +37,8 @@ class Reloader:
         # The exception that ended the watcher. Django's watcher raises SystemExit when code changes.
         self._watcher_end: BaseException | None = None
         # From before any task has run.
-        self._folder, self._command = os.getcwd(), command_line()
-        self._environment = own_environment() | {autoreload.DJANGO_AUTORELOAD_ENV: "true"}
+        self._folder, self._command = given_folder() or os.getcwd(), command_line()
+        self._environment = given_environment() | {autoreload.DJANGO_AUTORELOAD_ENV: "true"}
 
     def __enter__(self) -> Self:
         autoreload.ensure_echo_on()
@@ -72,6 +72,10 @@ class Reloader:
                     stop()
                 self._signals.wait(_POLL_SECONDS)
         return code.result()
+
+    def note_change(self) -> None:
+        """Act as after a change of code."""
+        self._watcher_end = self._watcher_end or SystemExit()
 
     def wait(self, is_stopped: Callable[[], object]) -> None:
         """Wait for a signal or a change of code, or until `is_stopped()`."""

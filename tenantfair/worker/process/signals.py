@@ -142,17 +142,23 @@ def on_next_stop(action: Callable[[], object]) -> None:
             signal.signal(number, lambda *_: action())
 
 
-def hold_signals() -> None:
-    """Keep requests to stop pending in the main thread, also through an `exec`."""
-    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+def project_signals() -> list[int]:
+    """Return the signals that are meant for the project. Without a handler, a hang-up ends the command."""
+    handled = [each for each in (signal.SIGHUP, signal.SIGQUIT) if callable(signal.getsignal(each))]
+    return [signal.SIGUSR1, signal.SIGUSR2, *handled]
+
+
+def hold_signals(*others: int) -> None:
+    """Keep requests to stop and `others` pending in the main thread, also through an `exec`."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS + others)
     for number in _SIGNALS:
         # Another thread may still receive one.
         signal.signal(number, lambda number, _: signal.raise_signal(number))
 
 
-def release_signals() -> None:
+def release_signals(*others: int) -> None:
     """Deliver the signals that `hold_signals()` has kept, and later ones."""
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS + others)
 
 
 def describe_exit(code: int) -> str:

@@ -15,6 +15,7 @@ import socket
 import sys
 import time
 from collections import Counter, deque
+from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
@@ -26,7 +27,13 @@ from tenantfair.worker.process.children import CHECK_SECONDS, DUMP_SIGNAL, Child
 from tenantfair.worker.process.commands import without_project
 from tenantfair.worker.process.lease_table import IS_SETTLED, SETTLING_SECONDS, STARTS
 from tenantfair.worker.process.shared_files import open_shared_file
-from tenantfair.worker.process.signals import StopRequests, describe_exit, hold_signals, release_signals
+from tenantfair.worker.process.signals import (
+    StopRequests,
+    describe_exit,
+    hold_signals,
+    project_signals,
+    release_signals,
+)
 from tenantfair.worker.waiting import backoff
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
@@ -45,6 +52,10 @@ _FORCED_SECONDS: Final = 2.0
 _RELAY_SECONDS: Final = 20.0
 # Python's exit code if the script is gone, as when an old release has been deleted.
 _EXIT_NO_SCRIPT: Final = 2
+_NEVER_STARTED: Final = (
+    "before it had started. Each process runs the command line again. If the project can be set up only"
+    ' once, as under a lock, start the worker with call_command("tenantfair_worker")'
+)
 
 
 @dataclass(slots=True)
@@ -77,9 +88,12 @@ class Supervisor:
     worker chooses to, and `max_tasks` counts for it and its successors together.
     """
 
-    def __init__(self, command: list[str], environment: dict[str, str], options: dict[str, Any]) -> None:
-        self._start = partial(Child, command, environment)
-        self._options = options | {"began_at": time.monotonic()}
+    def __init__(
+        self, command: list[str], environment: dict[str, str], folder: str | None, options: dict[str, Any]
+    ) -> None:
+        self._start = partial(Child, command, environment, folder)
+        self._options = options | {"began_at": time.monotonic(), "folder": folder}
+        self._forwarded: list[int] = []
         self._is_single = options["processes"] is None
         self._slots = [_Slot(number + 1) for number in range(options["processes"] or 1)]
         self._tasks_left: int | None = options["max_tasks"]
@@ -92,18 +106,25 @@ class Supervisor:
         self._ended: Counter[Any] = Counter()
         self._totals: Counter[Any] = Counter()
 
-    def replace_process(self) -> NoReturn:
-        """Go on in a new interpreter with the same process id, which frees the project's memory."""
+    def prepare_replacement(self) -> Callable[[], NoReturn]:
+        """Return a function that goes on in a new interpreter, which frees the project's memory.
+
+        The process keeps its id, and signals stay pending from now until then.
+        """
+        self._forwarded = project_signals()
         file = open_shared_file()
         pickle.dump(self, file)
         file.seek(0)
-        os.set_inheritable(file.fileno(), True)
-        hold_signals()
-        for stream in filter(None, (sys.stdout, sys.stderr)):
-            stream.flush()
         command, environment = without_project(__name__)
         # The original arguments are for `ps` and `pgrep`.
-        os.execve(command[0], [*command, str(file.fileno()), *sys.argv], environment)  # noqa: S606
+        arguments = [*command, str(file.fileno()), *sys.argv]
+        hold_signals(*self._forwarded)
+
+        def replace() -> NoReturn:
+            os.set_inheritable(file.fileno(), True)
+            os.execve(command[0], arguments, environment)  # noqa: S606
+
+        return replace
 
     def run(self, *, owns_process: bool = False) -> int:
         """Supervise until no child runs or will be started, and return the most serious exit code."""
@@ -113,9 +134,9 @@ class Supervisor:
             stack.enter_context(self._requests)
             if owns_process:
                 logging.getLogger("tenantfair.worker").addFilter(self._keep_for_worker)
-                for number in (signal.SIGUSR1, signal.SIGUSR2):
+                for number in self._forwarded:
                     signal.signal(number, self._forward)
-                release_signals()
+                release_signals(*self._forwarded)
             self._serve_metrics(stack)
             while self._check():
                 self._requests.wait(CHECK_SECONDS)
@@ -222,6 +243,13 @@ class Supervisor:
             # Before and after its work, a worker has no handler for a signal that is sent to all processes.
             is_harmless = (code == -signal.SIGTERM) if child.tables else (code < 0)
             self._stop_with(EXIT_DRAINED if is_harmless else EXIT_UNDRAINED if child.killed_as else code)
+        elif code == EXIT_DRAINED and not child.has_reported:
+            if self._is_single or self._options["batch"]:
+                slot.is_done = True
+                self._codes.add(EXIT_FORCED)
+                log.critical("process_unfit", "%s %s", ended, _NEVER_STARTED)
+            else:
+                self._back_off(slot, f"{ended} {_NEVER_STARTED}")
         elif is_chosen and report.wants_successor and code != EXIT_UNFIT and self._tasks_left != 0:
             self._count("recycled")
             slot.failures, slot.healthy_at = 0, now
@@ -267,7 +295,7 @@ class Supervisor:
             self._settle(slot, settler.file, death)
             return
         _end_settling(settler.file, death)
-        if code != EXIT_DRAINED:
+        if code != EXIT_DRAINED or not settler.has_reported:
             message = "Not all runs of worker %s were settled; they go on when their leases end"
             log.error("settling_failed", message, death.report.worker_id)
 
@@ -360,7 +388,7 @@ def _end_settling(file: IO[bytes], death: Death) -> None:
 
 
 def main() -> None:
-    """Go on after `Supervisor.replace_process()`."""
+    """Go on after `Supervisor.prepare_replacement()`."""
     with open(int(sys.argv[1]), "rb") as file:
         supervisor: Supervisor = pickle.load(file)  # noqa: S301 - from this process
     sys.exit(supervisor.run(owns_process=True))

@@ -36,13 +36,14 @@ from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.task_processes.messages import UNWINDING_SECONDS
 
 _CHECK_SECONDS: Final = 0.2
 _INTERRUPT_SHARE: Final = 1 / 3
 # Time for a retiring process to end, so that a retry does not run beside the attempt that is stuck.
 _SHORTEST_RETRY: Final = timedelta(seconds=1)
-# How long the tasks that are cut off get to run their clean-up.
-_UNWINDING_SECONDS: Final = 0.5
+# How long a task process that was cut off gets to die.
+_DYING_SECONDS: Final = 2.0
 _FLUSH_SECONDS: Final = 2.0
 _MAIN_STUCK_SECONDS: Final = 10.0
 
@@ -143,7 +144,7 @@ class Timeouts(Service):
 
         Those that end now store their own outcome, so a task that had returned does not start again.
         """
-        deadline = time.monotonic() + _UNWINDING_SECONDS
+        deadline = time.monotonic() + UNWINDING_SECONDS
         while True:
             for held in self._leases.unconcluded():
                 if held.kill_child is not None:
@@ -153,7 +154,11 @@ class Timeouts(Service):
                     interrupt(held.monitor.control)
             if self.are_all_stuck or time.monotonic() > deadline:
                 break
-            time.sleep(_UNWINDING_SECONDS / 25)
+            time.sleep(UNWINDING_SECONDS / 25)
+        self._abandon([held for held in self._leases.unconcluded() if held.kill_child is None])
+        # The thread that follows a task process kills it, and gives its run back without a settler.
+        while self._leases.unconcluded() and time.monotonic() < deadline + _DYING_SECONDS:
+            time.sleep(UNWINDING_SECONDS / 25)
         self._abandon(self._leases.unconcluded())
 
     def _ask(self, held: HeldLease) -> _Stopping:
@@ -191,7 +196,8 @@ class Timeouts(Service):
             in_thread(self._abandon, [held])
 
     def _abandon(self, running: Sequence[HeldLease]) -> None:
-        taken = [held for held in running if held.conclude()]
+        if not (taken := [held for held in running if held.conclude()]):
+            return
         for held in taken:
             held.monitor.control.is_abandoned = True
             if held.kill_child is not None:

@@ -13,7 +13,7 @@ from typing import Final
 
 import psycopg
 
-from tenantfair import metrics
+from tenantfair import metrics, process_table
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.metrics import store
@@ -43,7 +43,7 @@ class ProcessAttempt:
         self._held, self._context, self._process, self._child = held, context, process, process.launched
         self._answer: Ended | Declined | None = None
         self._requested: set[Request] = set()
-        self._deadline = self._kill_at = math.inf
+        self._deadline = self._kill_at = self._cut_off_at = math.inf
         self._timeout: float | None = None
         self._began_at = self._checked_at = time.monotonic()
         self.has_timed_out = False
@@ -84,7 +84,8 @@ class ProcessAttempt:
                 if connection.poll():
                     continue
             # A process that the task has forked can keep the connection open.
-            if time.monotonic() >= self._kill_at or (self._process.ended.is_set() and not connection.poll()):
+            has_ended = self._process.ended.is_set() and not connection.poll()
+            if has_ended or time.monotonic() >= min(self._kill_at, self._cut_off_at):
                 return
             self._pass_on_requests()
 
@@ -113,6 +114,7 @@ class ProcessAttempt:
             self._request(Request.DRAIN)
         if monitor.control.is_cut_off:
             self._request(Request.CUT_OFF)
+            self._cut_off_at = min(self._cut_off_at, now + messages.UNWINDING_SECONDS)
         if monitor.lost.is_set():
             self._request(Request.LOSE)
             self._kill_at = min(self._kill_at, now + KILL_SECONDS)
@@ -140,8 +142,12 @@ class ProcessAttempt:
         # A killed process that waits for a disk may never end.
         give_up_at = time.monotonic() + 2 * EXIT_SECONDS
         while not self._process.ended.wait(_CHECK_SECONDS) and time.monotonic() < give_up_at:
-            if self._held.monitor.control.is_cut_off and Request.CUT_OFF not in self._requested:
-                self._process.kill()  # or the worker would end without the outcome of a finished task
+            is_unwinding = time.monotonic() < self._cut_off_at < math.inf
+            if self._held.monitor.control.is_cut_off and not is_unwinding:
+                self._process.kill()  # or the worker would end without this outcome
+        if Request.CUT_OFF in self._requested:
+            # The run can start elsewhere at once, so nothing that its task has started may be left.
+            process_table.kill_led_by({self._child.pid})
 
     def _outcome_without_answer(self) -> Outcome:
         lease, monitor, config = self._held.lease, self._held.monitor, self._context.config
@@ -152,6 +158,8 @@ class ProcessAttempt:
         if self.has_timed_out:
             error, seconds = timeout_error(self._timeout), time.monotonic() - self._began_at
             return fail_attempt(lease, error, using=config.using, worker_id=config.worker_id, seconds=seconds)
+        if Request.CUT_OFF in self._requested:
+            return Released(lease, started=False, interrupted=True)
         what = "ended" if code is None else describe_exit(code)
         message = "The process of run %s %s, in %s"
         self._context.log.error(

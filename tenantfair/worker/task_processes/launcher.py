@@ -62,10 +62,12 @@ class Launched(NamedTuple):
 
 
 class Launcher:
-    """Starts processes in the folder and the environment that the worker had before its first task."""
+    """Starts processes in the folder and the environment in which the worker was started."""
 
-    def __init__(self, command: Sequence[str], environment: Mapping[str, str], *, preload: bool) -> None:
-        self._command, self._environment, self._folder = command, dict(environment), os.getcwd()
+    def __init__(
+        self, command: Sequence[str], environment: Mapping[str, str], folder: str | None, *, preload: bool
+    ) -> None:
+        self._command, self._environment, self._folder = command, dict(environment), folder or os.getcwd()
         self._preload = preload
         # The system libraries of macOS can crash in a fork.
         self._can_fork = sys.platform != "darwin"
@@ -173,6 +175,8 @@ def _fork_and_wait(worker: Connection[Any, Any], status: Connection[Any, Any], l
 def _is_safe_to_fork(own: int) -> bool:
     """Return whether this process has one thread, and no open file but its logs and the descriptor `own`."""
     if threading.active_count() > 1 or not os.path.isdir("/proc/self/fd"):
+        return False
+    if len(os.listdir("/proc/self/task")) > 1:  # Python does not know those of a library such as OpenMP
         return False
     import fcntl  # noqa: PLC0415 - Windows lacks it, and imports this module
 

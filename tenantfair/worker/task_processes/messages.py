@@ -13,6 +13,8 @@ from tenantfair.runs import Outcome
 START_SECONDS: Final = 120.0
 KILL_SECONDS: Final = 1.0
 EXIT_SECONDS: Final = 5.0
+# How long a task that is cut off at the end of a drain gets to run its clean-up.
+UNWINDING_SECONDS: Final = 0.5
 
 
 class Setup(NamedTuple):

@@ -99,6 +99,9 @@ class ProcessPool:
         with self._changed:
             if is_draining:
                 self._size = 0
+                # Now, so that their exit hooks do not come on top of the drain timeout.
+                for process in [each for each in self._all if each.state == "idle"]:
+                    self._retire(process)
             for process in [each for each in self._all if time.monotonic() > each.deadline]:
                 if process.state == "exiting":
                     process.kill()

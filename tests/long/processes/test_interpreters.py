@@ -33,7 +33,9 @@ def exited(stage):
     return {line["pid"] for line in stage.ledger.events("exit")}
 
 
-@pytest.mark.parametrize(("held", "is_fork"), [("nothing", True), ("thread", False), ("socket", False)])
+@pytest.mark.parametrize(
+    ("held", "is_fork"), [("nothing", True), ("thread", False), ("native thread", False), ("socket", False)]
+)
 def test_only_a_task_that_asks_is_forked_and_only_if_the_setup_holds_nothing(
     stage, monkeypatch, held, is_fork
 ):

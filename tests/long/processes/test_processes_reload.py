@@ -140,3 +140,13 @@ def test_a_reloaded_worker_waits_for_the_next_change_of_settings_that_cannot_wor
 
     assert worker.exit_code() == 0
     assert "TENANTFAIR['CONCURRENCY']" in worker.said()
+
+
+def test_a_worker_that_starts_before_migrate_works_after_it(stage):
+    stage.query("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+    worker = stage.start_worker("--reload", ready=False)
+    worker.until_said("Waiting for a change.")
+
+    assert stage.manage("migrate").returncode == 0
+
+    stage.until_completed(*stage.enqueue("quick"))

@@ -1,6 +1,7 @@
 """Settings of a project whose setup starts a thread or opens a socket, and has an exit hook."""
 
 import atexit
+import ctypes
 import os
 import socket
 import threading
@@ -12,6 +13,9 @@ SET_UP_IN = os.getpid()
 
 if os.environ["PROCESS_HOLDS"] == "thread":
     threading.Thread(target=threading.Event().wait, daemon=True).start()
+elif os.environ["PROCESS_HOLDS"] == "native thread":
+    libc = ctypes.CDLL(None)
+    libc.pthread_create(ctypes.byref(ctypes.c_void_p()), None, libc.pause, None)
 elif os.environ["PROCESS_HOLDS"] == "socket":
     sockets = socket.socketpair()
 atexit.register(ledger.append, {"event": "exit", "pid": os.getpid()})

@@ -143,7 +143,7 @@ def _worker(request, celery_session_app, celery_includes, celery_class_tasks, **
     if worker.config.pool == "processes":
         code = f"from {__name__} import serve_tasks; serve_tasks()"
         command = [sys.executable, "-c", code, json.dumps(request.getfixturevalue("celery_config"))]
-        worker.isolate_with(Launcher(command, os.environ, preload=False))
+        worker.isolate_with(Launcher(command, os.environ, None, preload=False))
     thread = threading.Thread(target=worker.run, daemon=True)
     thread.start()
     # The first test's timeout is too short for the start of a task process on a busy machine.

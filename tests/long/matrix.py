@@ -1,7 +1,7 @@
 """Runs a slice of the tests, with real workers, on other versions of Python, Django and PostgreSQL.
 
-A Python or a PostgreSQL that is not installed comes from conda-forge, through micromamba. All that is fetched
-stays in one folder, so a second run fetches nothing. A combination that cannot be set up fails.
+A Python or a PostgreSQL that is not installed comes from conda-forge, through micromamba. All that is
+installed stays in one folder, so a second run fetches nothing. A combination that cannot be set up fails.
 """
 
 import argparse
@@ -132,7 +132,9 @@ def virtual_environment(versions: Combination, folder: Path) -> Path:
         output_of(interpreter(versions.python, folder), "-m", "venv", "--clear", home)
         installed.touch()
     if installed.read_text().splitlines() != wanted:
-        output_of(python, "-m", "pip", "install", "--no-input", f"--cache-dir={folder / 'pip'}", *wanted)
+        install = (python, "-m", "pip", "install", "--no-input", "--no-compile")
+        output_of(*install, *wanted)
+        output_of(*install, "--no-deps", "--editable", ROOT)  # for its entry points
         installed.write_text("\n".join(wanted))
     return python
 

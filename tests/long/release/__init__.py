@@ -1,0 +1,1 @@
+"""The checks of a release that are too long for every change."""

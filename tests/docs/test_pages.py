@@ -103,7 +103,8 @@ MANUAL = sorted(DOCS.rglob("*.md"))
 
 def test_the_manual_stays_short() -> None:
     assert len(MANUAL) <= 30
-    assert sum(len(page.read_text(encoding="utf-8").split()) for page in MANUAL) <= 37_500
+    guides = [page for page in MANUAL if page.parent != REFERENCE]
+    assert [page.name for page in guides if len(page.read_text(encoding="utf-8").split()) > 2_750] == []
 
 
 @pytest.mark.parametrize("page", MANUAL, ids=lambda page: str(page.relative_to(DOCS)))

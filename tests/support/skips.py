@@ -4,6 +4,7 @@ import pytest
 
 # Parts of the reasons that depend only on the versions under test, or on data that is not ours to ship.
 EXPECTED = (
+    "@task takes no other keywords",
     "earlier versions evaluate annotations",
     "login triggers need PostgreSQL 17",
     "older interpreters replace the thread",

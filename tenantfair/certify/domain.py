@@ -147,7 +147,7 @@ class Domain:
         return queue not in self.policy.queue_limits if claim.queues is None else queue in claim.queues
 
     def share(self, claim: Claim) -> str:
-        """Return what a call shares. A limited queue shares starts, except in its walk on the reserve."""
+        """Return what a call shares. The walk for a queue's limit, which names only that, shares starts."""
         is_limited = claim.queues is not None and claim.queues.issubset(self.policy.queue_limits)
         return "starts" if is_limited else self.policy.share
 
@@ -189,8 +189,11 @@ class Domain:
     def waiting(self, root: str, claim: Claim) -> tuple[set[str], int]:
         """Return a root's tenants that the call could serve, and the next time that another becomes ready."""
         lease = claim.lease + 1
-        if self.share(claim) == "slots":
-            live = self.live_claims(root, claim)
+        if self.policy.share == "slots":
+            # The walk for a queue's limit may pass a tenant that has its share in any queue.
+            live = self.live_claims(
+                root, claim if self.share(claim) == "slots" else claim._replace(queues=None)
+            )
             if sum(n for _, n in live) >= self[root].options.weight:
                 return set(), min(live)[0] + lease
         members = self.members(root)

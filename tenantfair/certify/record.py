@@ -148,7 +148,7 @@ class Claim(NamedTuple):
 
     def counts(self, queue: str) -> bool:
         """Return whether live claims in this queue count against a tenant's share."""
-        return self.queues is None or queue in self.queues or "" in self.queues
+        return self.queues is None or not self.queues.isdisjoint((queue, f"\t{queue}", ""))
 
 
 Change = Runs | Grants | Loan | Options | Position | Nudges | Alarm | Policy | Claim

@@ -122,7 +122,21 @@ INSTALLED_BY: Final = {
         "tenantfair_next_claim_at.v3",
         "tenantfair_outlook.v3",
     ),
-    "0016_functions_fits_0013": ("tenantfair_follow_up.v2",),
+    "0016_additions_fits_0013": (
+        "tenantfair_turn_set.v1",
+        "tenantfair_sets.v1",
+        "tenantfair_name_nudges.v1",
+        "tenantfair_contenders.v1",
+        "tenantfair_scarce_borrowers.v1",
+        "tenantfair_kept_for_tokens.v1",
+        "tenantfair_divide_loans.v1",
+    ),
+    "0017_functions_fits_0013": (
+        "tenantfair_follow_up.v2",
+        "tenantfair_live_claims.v3",
+        "tenantfair_scan.v4",
+        "tenantfair_walk_sets.v2",
+    ),
 }
 
 # Up to this migration, a higher version of a file superseded the whole of the lower one.

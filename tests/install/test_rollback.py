@@ -90,7 +90,7 @@ def test_a_poll_that_waits_for_the_reverse_of_a_migration_succeeds(alias):
         connections[alias].connect()
         return claim.next_claim_in(using=alias)
 
-    for target in ("0015", "0014", "0013"):
+    for target in ("0016", "0015", "0014", "0013"):
         with transaction.atomic(alias):
             migrate(alias, target)
             poll = in_django_thread(check)

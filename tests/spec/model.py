@@ -146,8 +146,8 @@ class Domain:
     cursors: dict[frozenset[str] | None, Cursor] = field(default_factory=dict)
     queue_limits: Mapping[str, QueueLimit] = field(default_factory=dict)
     queue_buckets: dict[str, Any] = field(default_factory=dict)
-    # Sets of queues, each with whether the call was on the reserve. The one served longest ago is first.
-    queue_order: list[tuple[bool, frozenset[str] | None]] = field(default_factory=list)
+    # Sets of queues. The one served longest ago is first.
+    queue_order: list[frozenset[str] | None] = field(default_factory=list)
 
     def turn_of(self, scope: str) -> str:
         """Return the tenant whose position takes the turns for `scope`: its parent, or itself."""
@@ -271,8 +271,10 @@ class Call(Moment):
         reserve: int = 0,
         nudges: Iterable[Nudge] | None = None,
         alarms: Collection[Nudge] = (),
+        passed: Collection[int] = (),
     ) -> None:
         super().__init__(domain, now, expired_before)
+        self.passed = set(passed)
         self.demand, self.preference, self.reserve, self.alarms = demand, preference, reserve, alarms
         self.queues = None if queues is None else frozenset(queues)
         self.scope_at = {tenant.position: scope for scope, tenant in domain.tenants.items()}
@@ -310,11 +312,13 @@ class Call(Moment):
 
     def counts(self, queue: str) -> bool:
         """Return whether live claims in this queue count against a weight."""
-        return self.queues is None or queue in self.queues or "" in self.queues
+        return self.queues is None or not self.queues.isdisjoint((queue, f"\t{queue}", ""))
 
     def walk(self, *, borrowers: bool = False) -> list[int]:
         """Return the positions with a nudge for the call's queues: those of borrowers, or all the others."""
         awake = {nudge.position for nudge in self.nudges if not nudge.queue or self.serves(nudge.queue)}
+        if borrowers or self.domain.share == "starts":
+            awake -= self.passed
         return [at for at in sorted(awake) if (self.running(at) >= self.weight(at)) == borrowers]
 
     def weight(self, position: int) -> int:

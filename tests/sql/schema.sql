@@ -1012,6 +1012,68 @@ END
 $$;
 
 
+-- From tenantfair/sql/queues/tenantfair_contenders.v1.sql
+CREATE FUNCTION tenantfair_contenders(p_sets text[],
+        p_most integer,
+        p_request tenantfair_request,
+        p_policy tenantfair_policy)
+    RETURNS TABLE(ring_position bigint,
+        set_name text,
+        weight integer,
+        lent_at timestamp with time zone,
+        running integer,
+        in_set integer,
+        in_unlimited integer)
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    c_queues CONSTANT text[] := ARRAY (
+        SELECT name FROM unnest(coalesce(p_request.queues, tenantfair_nudged_queues('[]'))) AS name
+        WHERE CASE WHEN p_policy.queue_limits ? name THEN name ELSE '' END = ANY (p_sets)
+    );
+BEGIN
+    RETURN QUERY
+    WITH busy AS (
+        SELECT turn.ring_position, array_agg(live.set_name) AS sets
+        FROM (
+            SELECT run.scope_key, array_agg(CASE WHEN p_policy.queue_limits ? run.queue_name THEN run.queue_name ELSE '' END::text)
+            FROM (
+                SELECT run.scope_key, run.queue_name FROM tenantfair_run AS run
+                WHERE run.claim_token IS NOT NULL AND run.claimed_at >= p_request.expired_before
+                    AND (run.queue_name = ANY (p_request.queues)) IS NOT FALSE
+                ORDER BY run.scope_key, run.claimed_at
+            ) AS run
+            GROUP BY run.scope_key
+        ) AS tenant (scope_key, sets)
+        CROSS JOIN LATERAL (SELECT * FROM tenantfair_turn_of(tenant.scope_key) OFFSET 0) AS turn
+        CROSS JOIN unnest(tenant.sets) AS live (set_name)
+        GROUP BY turn.ring_position
+    ),
+    idle AS (
+        SELECT ring.ring_position, '{}'::text[] FROM tenantfair_ring(0, tenantfair_lap_end(), c_queues) AS ring
+        WHERE ring.ring_position NOT IN (SELECT busy.ring_position FROM busy)
+        LIMIT p_most
+    )
+    SELECT
+        own.ring_position, waits.name, part.weight::integer, part.lent_at, cardinality(own.sets),
+        cardinality(array_positions(own.sets, waits.name)), cardinality(array_positions(own.sets, ''))
+    FROM (TABLE busy UNION ALL TABLE idle) AS own
+    CROSS JOIN LATERAL (
+        SELECT DISTINCT name FROM tenantfair_nudge AS nudge CROSS JOIN unnest(p_sets) AS name
+        WHERE nudge.ring_position > 0 AND nudge.ring_position = own.ring_position AND CASE
+            WHEN name = '' AND NOT p_policy.queue_limits ? nudge.queue_name THEN nudge.queue_name = ANY (c_queues || ''::text)
+            ELSE nudge.queue_name IN (name, '')
+        END
+    ) AS waits
+    CROSS JOIN LATERAL (
+        SELECT part.weight, part.lent_at FROM tenantfair_partition AS part
+        WHERE part.scope_key = (SELECT place.scope_key FROM tenantfair_schedule AS place WHERE place.ring_position = own.ring_position)
+        LIMIT 1
+    ) AS part;
+END
+$$;
+
+
 -- From tenantfair/sql/claim/tenantfair_admission.v2.sql
 CREATE FUNCTION tenantfair_cutoff(p_recovery text, p_expired_before timestamp with time zone)
     RETURNS timestamp with time zone
@@ -1053,6 +1115,40 @@ BEGIN
         WHERE id = NEW.keyless_run;
     END IF;
     RETURN NULL;
+END
+$$;
+
+
+-- From tenantfair/sql/queues/tenantfair_divide_loans.v1.sql
+CREATE FUNCTION tenantfair_divide_loans(p_lendable integer,
+        p_spent jsonb,
+        p_request tenantfair_request,
+        p_policy tenantfair_policy)
+    RETURNS TABLE(set_name text, loans integer, takers bigint[], passed bigint[])
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    c_open CONSTANT text[] := ARRAY (SELECT name FROM tenantfair_sets(p_request, p_policy, p_lendable) WHERE room > 0);
+BEGIN
+    RETURN QUERY
+    WITH waiting AS (
+        SELECT * FROM tenantfair_contenders(c_open, 0, p_request, p_policy) WHERE running >= weight
+    ),
+    borrower AS (
+        SELECT DISTINCT ON (ring_position) * FROM waiting
+        WHERE (p_spent -> waiting.set_name @> to_jsonb(ring_position)) IS NOT TRUE
+        ORDER BY ring_position, in_set, array_position(c_open, waiting.set_name)
+    ),
+    part AS (
+        SELECT loan.set_name, count(*)::integer AS loans, array_agg(DISTINCT ring_position) AS takers
+        FROM (
+            SELECT borrower.* FROM borrower CROSS JOIN generate_series(0, p_lendable - 1) AS earlier
+            ORDER BY (running + earlier)::float8 / weight, lent_at NULLS FIRST, ring_position
+            LIMIT p_lendable
+        ) AS loan
+        GROUP BY loan.set_name
+    )
+    SELECT part.*, ARRAY (SELECT ring_position FROM waiting WHERE ring_position <> ALL (part.takers)) FROM part;
 END
 $$;
 
@@ -1674,7 +1770,7 @@ DECLARE
     v_columns text;
     v_count   integer;
 BEGIN
-    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'INSERT, UPDATE'::text) THEN
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT, INSERT, UPDATE'::text) THEN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
     END IF;
     created := 0;
@@ -2159,6 +2255,27 @@ END
 $$;
 
 
+-- From tenantfair/sql/queues/tenantfair_kept_for_tokens.v1.sql
+CREATE FUNCTION tenantfair_kept_for_tokens(p_lendable integer, p_request tenantfair_request, p_policy tenantfair_policy)
+    RETURNS integer
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    v_queue text;
+    v_kept  integer := 0;
+BEGIN
+    FOR v_queue IN
+        SELECT name FROM tenantfair_sets(p_request, p_policy, p_lendable)
+        WHERE room = 0 AND opens_at <= p_request.now + interval '1 minute' AND NOT p_policy.paused_queues ? name
+    LOOP
+        CONTINUE WHEN NOT EXISTS (SELECT FROM tenantfair_ring(0, tenantfair_lap_end(), ARRAY[v_queue]) OFFSET 1);
+        v_kept := v_kept + (tenantfair_scarce_borrowers(v_queue, p_lendable - v_kept, p_request, p_policy)).has_taker::integer;
+    END LOOP;
+    RETURN v_kept;
+END
+$$;
+
+
 -- From tenantfair/sql/claim/tenantfair_queue_head.v1.sql
 CREATE FUNCTION tenantfair_lanes(p_scope text)
     RETURNS TABLE(queue_name text, priority smallint, wake_at timestamp with time zone)
@@ -2384,14 +2501,14 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_live_claims.v2.sql
+-- From tenantfair/sql/claim/tenantfair_live_claims.v3.sql
 CREATE FUNCTION tenantfair_live_claims(p_scope text, p_request tenantfair_request)
     RETURNS TABLE(queue_name text)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
     SELECT run.queue_name FROM tenantfair_run AS run
     WHERE run.scope_key = p_scope AND run.claim_token IS NOT NULL AND run.claimed_at >= p_request.expired_before
-        AND (run.queue_name = ANY (p_request.queues) OR p_request.queues[1] = '') IS NOT FALSE
+        AND (p_request.queues IS NULL OR p_request.queues && ARRAY[run.queue_name::text, E'\t' || run.queue_name, ''])
 $$;
 
 
@@ -2592,6 +2709,22 @@ AS $$
         WHEN p_queues IS NULL THEN p_member.member_turn
         ELSE coalesce((p_member.queue_turns -> to_jsonb(p_queues)::text)::bigint, p_member.joined_turn)
     END
+$$;
+
+
+-- From tenantfair/sql/queues/tenantfair_name_nudges.v1.sql
+CREATE FUNCTION tenantfair_name_nudges(p_request tenantfair_request, p_policy tenantfair_policy)
+    RETURNS boolean
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    c_positions CONSTANT bigint[] := ARRAY (SELECT ring_position FROM tenantfair_ring(0, tenantfair_lap_end(), '{}') LIMIT 64);
+BEGIN
+    IF c_positions <> '{}' THEN
+        PERFORM tenantfair_park(c_positions, p_policy, p_request.now, p_request.expired_before);
+    END IF;
+    RETURN c_positions <> '{}';
+END
 $$;
 
 
@@ -4284,7 +4417,7 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_scan.v3.sql
+-- From tenantfair/sql/claim/tenantfair_scan.v4.sql
 CREATE FUNCTION tenantfair_scan(p_after bigint,
         p_until bigint,
         p_limit integer,
@@ -4296,6 +4429,8 @@ CREATE FUNCTION tenantfair_scan(p_after bigint,
 AS $$
 DECLARE
     v_queues text[] := p_request.queues;
+    -- The borrowers that tenantfair_walk_sets keeps from this walk.
+    c_passed CONSTANT bigint[] := nullif(current_setting('tenantfair.passed', true), '')::bigint[];
 BEGIN
     IF v_queues IS NULL AND tenantfair_queue_limits() <> '{}' THEN
         -- Tenants that wait only in limited queues are not on this walk.
@@ -4327,9 +4462,68 @@ BEGIN
             ORDER BY scope_key DESC LIMIT 1
             FOR NO KEY UPDATE SKIP LOCKED
         ) AS part ON true
-        WHERE (coalesce(part.running, 0) >= coalesce(part.weight, 1)) = p_borrowers
+        WHERE (coalesce(part.running, 0) >= coalesce(part.weight, 1)) = p_borrowers AND CASE
+            WHEN (ring.ring_position = ANY (c_passed)) IS NOT TRUE THEN true
+            -- One of its runs may have ended since, and a tenant below its share is never passed.
+            WHEN p_share = 'slots' THEN NOT p_borrowers
+            ELSE part.weight > tenantfair_running(place.scope_key, ROW(NULL, p_request.expired_before, 1, 1, NULL, NULL))
+        END
         LIMIT p_limit
     );
+END
+$$;
+
+
+-- From tenantfair/sql/queues/tenantfair_scarce_borrowers.v1.sql
+CREATE FUNCTION tenantfair_scarce_borrowers(p_queue text,
+        p_lendable integer,
+        p_request tenantfair_request,
+        p_policy tenantfair_policy,
+        OUT passed bigint[],
+        OUT has_taker boolean,
+        OUT has_rivals boolean)
+    RETURNS record
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    c_open CONSTANT text[] := ARRAY (
+        SELECT name FROM tenantfair_sets(p_request, p_policy, p_lendable) WHERE room > 0 AND NOT is_scarce AND name <> p_queue
+    );
+    c_is_rate CONSTANT boolean := (
+        SELECT room IS DISTINCT FROM cap - running
+        FROM tenantfair_queue_allowance(p_queue, p_policy, p_request.now, p_request.expired_before)
+    );
+BEGIN
+    WITH rival AS MATERIALIZED (
+        SELECT weight, running, is_left_out, count(*) AS tenants
+        FROM (
+            SELECT weight, running, bool_or(in_set = 0) AS is_left_out
+            FROM tenantfair_contenders(c_open, p_lendable, p_request, p_policy) AS other
+            WHERE NOT c_is_rate OR NOT EXISTS (
+                SELECT FROM tenantfair_nudge AS nudge
+                WHERE nudge.ring_position > 0 AND nudge.ring_position = other.ring_position AND nudge.queue_name IN (p_queue, '')
+                OFFSET 0
+            )
+            GROUP BY ring_position, weight, running
+        ) AS tenant
+        GROUP BY weight, running, is_left_out
+    ),
+    borrower AS (
+        SELECT own.ring_position, p_lendable <= (
+            -- A rival with nothing running in its set wins a tie. It may be the borrower itself.
+            SELECT coalesce(sum(rival.tenants * greatest(
+                0, (load.runs * rival.weight + own.weight - (NOT rival.is_left_out)::integer) / own.weight - rival.running,
+                rival.weight - rival.running
+            )), 0)
+            FROM rival
+        ) AS is_passed
+        FROM tenantfair_contenders(ARRAY[p_queue], 0, p_request, p_policy) AS own
+        CROSS JOIN LATERAL (SELECT own.running - least(own.in_unlimited, CASE WHEN NOT c_is_rate THEN 1 END)) AS load (runs)
+        WHERE own.running >= own.weight
+    )
+    SELECT array_agg(ring_position) FILTER (WHERE is_passed), bool_or(NOT is_passed) IS TRUE, EXISTS (TABLE rival)
+    INTO passed, has_taker, has_rivals
+    FROM borrower;
 END
 $$;
 
@@ -4399,6 +4593,38 @@ BEGIN
         PERFORM tenantfair_refund(v_scope);
     END IF;
     RETURN v_scope IS NOT NULL;
+END
+$$;
+
+
+-- From tenantfair/sql/queues/tenantfair_sets.v1.sql
+CREATE FUNCTION tenantfair_sets(p_request tenantfair_request, p_policy tenantfair_policy, p_lendable integer)
+    RETURNS TABLE(name text,
+        queues text[],
+        key text,
+        room integer,
+        opens_at timestamp with time zone,
+        is_scarce boolean)
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+BEGIN
+    RETURN QUERY
+    SELECT
+        own.name, turns.queues, named.key, allowed.room, allowed.opens_at,
+        allowed.room <= p_lendable AND (
+            allowed.room = allowed.cap - allowed.running
+            OR own.limits ? 'rate_micros' AND NOT p_policy.queue_buckets ? own.name
+            OR p_request.now < allowed.opens_at
+                + (own.limits -> 'rate_micros')::bigint * interval '1 microsecond' * coalesce((own.limits -> 'burst')::integer, 1)
+        ) IS TRUE
+    FROM jsonb_each(p_policy.queue_limits || '{"": {}}') AS own (name, limits)
+    CROSS JOIN tenantfair_turn_set(own.name, p_request.queues, p_policy) AS turns (queues)
+    CROSS JOIN LATERAL (SELECT jsonb_build_array(false, turns.queues)::text) AS named (key)
+    CROSS JOIN tenantfair_queue_allowance(own.name, p_policy, p_request.now, p_request.expired_before) AS allowed
+    WHERE (own.name = '' OR own.name = ANY (p_request.queues)) IS NOT FALSE AND turns.queues IS DISTINCT FROM '{}'
+    ORDER BY
+        array_position(ARRAY (SELECT jsonb_array_elements_text(p_policy.queue_order)), named.key) NULLS FIRST,
+        nullif(own.name, '') COLLATE "C";
 END
 $$;
 
@@ -4878,6 +5104,23 @@ AS $$
 $$;
 
 
+-- From tenantfair/sql/queues/tenantfair_turn_set.v1.sql
+CREATE FUNCTION tenantfair_turn_set(p_queue text, p_queues text[], p_policy tenantfair_policy)
+    RETURNS text[]
+    LANGUAGE plpgsql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    c_own CONSTANT text[] := tenantfair_queue_set(p_queue, p_queues, p_policy.queue_limits);
+BEGIN
+    RETURN CASE
+        WHEN p_policy.share <> 'slots' OR c_own IS NULL OR c_own = '{}' OR NOT p_policy.queue_limits ?| p_queues THEN c_own
+        WHEN p_queues IS NULL THEN ''::text || c_own
+        ELSE c_own || ARRAY (SELECT E'\t' || name FROM unnest(p_queues) AS name)
+    END;
+END
+$$;
+
+
 -- From tenantfair/sql/parking/tenantfair_park.v2.sql
 CREATE FUNCTION tenantfair_untidy_positions()
     RETURNS bigint[]
@@ -5105,7 +5348,7 @@ END
 $$;
 
 
--- From tenantfair/sql/queues/tenantfair_walk_sets.v1.sql
+-- From tenantfair/sql/queues/tenantfair_walk_sets.v2.sql
 CREATE FUNCTION tenantfair_walk_sets(p_request tenantfair_request,
         p_reserve integer,
         p_trace boolean,
@@ -5115,104 +5358,140 @@ CREATE FUNCTION tenantfair_walk_sets(p_request tenantfair_request,
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
 DECLARE
-    c_reserve    CONSTANT integer := CASE p_policy.share WHEN 'slots' THEN p_reserve ELSE 0 END;
+    c_rounds     CONSTANT integer := 8;
     v_left       integer := least(p_request.demand, 256);
-    c_on_reserve CONSTANT boolean := v_left <= c_reserve;
+    v_kept       integer := p_reserve;
+    v_may_lend   boolean := p_policy.share = 'slots' AND NOT p_policy.paused;
     v_policy     tenantfair_policy := p_policy;
     v_request    tenantfair_request := p_request;
     v_call       tenantfair_claim_row := p_call;
     v_row        tenantfair_claim_row;
     v_set        record;
     v_limit      record;
+    v_scarce     record;
     v_runs       uuid[];
+    v_passed     bigint[];
+    v_spent      jsonb := '{}';
+    v_setting    text;
     v_has_more   boolean := false;
     v_has_parked boolean := false;
 BEGIN
     SELECT 0, 0, 0, 0 INTO v_call.laps_before, v_call.cursor_before, v_call.laps_after, v_call.cursor_after;
-    FOR v_set IN
-        SELECT own.limited, named.key, stored.*
-        FROM (
-            -- The reserve's walk passes borrowers. It has a cursor of its own, or they would lose their turns.
-            SELECT name, CASE WHEN c_on_reserve THEN ARRAY['', name] ELSE ARRAY[name] END
-            FROM jsonb_object_keys(p_policy.queue_limits) AS name
-            WHERE (name = ANY (p_request.queues)) IS NOT FALSE
-            UNION ALL
-            SELECT NULL, tenantfair_queue_set(NULL, p_request.queues, p_policy.queue_limits)
-        ) AS own (limited, queues)
-        CROSS JOIN LATERAL (SELECT jsonb_build_array(c_on_reserve, own.queues)::text) AS named (key)
-        CROSS JOIN tenantfair_load_cursor(p_policy, own.queues) AS stored
-        WHERE own.queues IS DISTINCT FROM '{}'
-        ORDER BY
-            array_position(ARRAY (SELECT jsonb_array_elements_text(p_policy.queue_order)), named.key) NULLS FIRST,
-            own.limited COLLATE "C"
-    LOOP
-        v_call.laps_before := v_call.laps_before + v_set.laps;
-        v_call.cursor_before := v_call.cursor_before + v_set.ring_position;
-        CONTINUE WHEN v_left = 0 OR v_call.disposition IS NOT NULL OR p_policy.paused;
-        v_request.queues := v_set.queues;
-        v_request.demand := v_left;
-        v_policy.share := p_policy.share;
-
-        IF v_set.limited IS NOT NULL THEN
-            v_limit := tenantfair_queue_allowance(v_set.limited, v_policy, p_request.now, p_request.expired_before);
-            IF v_limit.room = 0 THEN
-                v_call.eligible_at := least(v_call.eligible_at, v_limit.opens_at);
-                CONTINUE;
-            ELSIF current_setting('tenantfair.ahead', true) = 'true' THEN
-                -- Leases that wait for threads could start all at once, and so exceed the rate.
-                v_has_parked := true;
-                IF tenantfair_queue_has_work(v_set.limited, v_policy, p_request) THEN
-                    v_call.disposition := 'needs_threads';
-                END IF;
-                CONTINUE;
-            ELSIF NOT c_on_reserve THEN
-                -- Shared by slots, nearly all tokens would go to the tenant with the shortest runs.
-                v_policy.share := 'starts';
-                v_request.demand := v_left - c_reserve;
-            END IF;
-            v_request.demand := least(v_request.demand, v_limit.room);
-            v_has_more := v_has_more OR v_request.demand <= 0;
-            CONTINUE WHEN v_request.demand <= 0;
+    FOR v_round IN 0..c_rounds LOOP
+        IF v_round > 0 THEN
+            EXIT WHEN NOT v_may_lend OR v_left <= v_kept OR v_call.disposition IS NOT NULL;
+            v_has_more := v_has_more OR v_round = c_rounds;
+        END IF;
+        IF v_round = 1 THEN
+            v_has_parked := tenantfair_name_nudges(p_request, v_policy) OR v_has_parked;
+            v_kept := v_kept + tenantfair_kept_for_tokens(v_left - v_kept, p_request, v_policy);
         END IF;
 
-        v_runs := '{}';
-        -- The tokens of a walk's leases are made from this one.
-        p_call.call_token := gen_random_uuid();
-        FOR v_row IN
-            SELECT * FROM tenantfair_walk(
-                v_request, p_reserve, p_trace, v_policy,
-                (SELECT ctid FROM tenantfair_policy WHERE id >= 1 ORDER BY id DESC LIMIT 1), p_call
-            )
+        FOR v_set IN
+            SELECT own.name, own.key, own.is_scarce, step.*
+            FROM tenantfair_sets(p_request, v_policy, v_left - v_kept) WITH ORDINALITY AS own
+            JOIN LATERAL (
+                -- A scarce limit is shared by starts. By slots, nearly all of it would go to the shortest runs. This walk
+                -- has a cursor of its own, because borrowers must not lose their turns while only the reserve is free.
+                SELECT 'limit', ARRAY[own.name], NULL::integer, NULL::bigint[], NULL::bigint[]
+                WHERE v_round = 0 AND own.name <> '' AND p_policy.share = 'slots'
+                UNION ALL
+                SELECT 'turns', own.queues, NULL, NULL, NULL WHERE v_round = 0
+                UNION ALL
+                SELECT 'loans', own.queues, loans, takers, passed
+                FROM tenantfair_divide_loans(v_left - v_kept, v_spent, p_request, v_policy)
+                WHERE v_round > 0 AND set_name = own.name
+            ) AS step (serves, queues, loans, takers, passed) ON true
+            ORDER BY own.ordinality, step.serves = 'turns'
         LOOP
-            EXIT WHEN v_row.row_kind = 'call';
-            v_row.call_token := v_call.call_token;
-            v_row.visit_ordinal := v_row.visit_ordinal + v_call.inspections;
-            v_runs := v_runs || v_row.run_id;
-            -- Poison frees a slot, which the tenant may want in a set that has had its walk.
-            v_has_more := v_has_more OR v_row.poisoned_at IS NOT NULL;
-            RETURN NEXT v_row;
-        END LOOP;
+            IF v_round = 0 THEN
+                SELECT v_call.laps_before + laps, v_call.cursor_before + ring_position
+                INTO v_call.laps_before, v_call.cursor_before
+                FROM tenantfair_load_cursor(p_policy, v_set.queues);
+            END IF;
+            CONTINUE WHEN v_left = 0 OR v_call.disposition IS NOT NULL OR p_policy.paused;
+            CONTINUE WHEN v_set.serves = 'limit' AND NOT (v_set.is_scarce AND v_left > v_kept);
+            v_request.queues := v_set.queues;
+            v_request.demand := coalesce(v_set.loans, v_left);
+            v_passed := v_set.passed;
 
-        v_has_more := v_has_more OR v_row.disposition = 'budget';
-        IF v_row.outcome_count > 0 AND v_call.outcome_count = 0 THEN
-            v_policy.queue_order := (v_policy.queue_order - v_set.key) || to_jsonb(v_set.key);
-        END IF;
-        IF v_row.outcome_count > 0 AND v_set.limited IS NOT NULL THEN
-            v_policy.queue_buckets := tenantfair_spend_queue(v_set.limited, v_runs, v_policy, p_request.now);
-            v_limit := tenantfair_queue_allowance(v_set.limited, v_policy, p_request.now, p_request.expired_before);
-            v_has_more := v_has_more OR v_row.disposition = 'filled' AND v_limit.room > 0;
-            v_call.eligible_at := least(v_call.eligible_at, CASE v_limit.room WHEN 0 THEN v_limit.opens_at END);
-        END IF;
-        v_left := v_left - v_row.outcome_count;
-        v_call.outcome_count := v_call.outcome_count + v_row.outcome_count;
-        v_call.inspections := v_call.inspections + v_row.inspections;
-        v_call.laps_after := v_call.laps_after + v_row.laps_after - v_row.laps_before;
-        v_call.cursor_after := v_call.cursor_after + v_row.cursor_after - v_row.cursor_before;
-        v_call.denials := v_call.denials || (
-            SELECT jsonb_object_agg(key, value::integer + coalesce(v_call.denials[key]::integer, 0))
-            FROM jsonb_each(v_row.denials)
-        );
+            IF v_set.name <> '' THEN
+                v_limit := tenantfair_queue_allowance(v_set.name, v_policy, p_request.now, p_request.expired_before);
+                IF v_limit.room = 0 THEN
+                    v_call.eligible_at := least(v_call.eligible_at, v_limit.opens_at);
+                    CONTINUE;
+                ELSIF current_setting('tenantfair.ahead', true) = 'true' THEN
+                    -- Leases that wait for threads could start all at once, and so exceed the rate.
+                    v_has_parked := true;
+                    IF tenantfair_queue_has_work(v_set.name, v_policy, p_request) THEN
+                        v_call.disposition := 'needs_threads';
+                    END IF;
+                    CONTINUE;
+                ELSIF v_set.serves = 'limit' THEN
+                    v_has_parked := tenantfair_name_nudges(p_request, v_policy) OR v_has_parked;
+                    v_scarce := tenantfair_scarce_borrowers(v_set.name, v_left - v_kept, p_request, v_policy);
+                    v_passed := v_scarce.passed;
+                    v_request.demand := CASE WHEN v_scarce.has_rivals THEN 1 ELSE v_left - v_kept END;
+                END IF;
+                v_request.demand := least(v_request.demand, v_limit.room);
+            END IF;
+
+            v_runs := '{}';
+            -- The tokens of a walk's leases are made from this one.
+            p_call.call_token := gen_random_uuid();
+            v_setting := set_config('tenantfair.passed', coalesce(v_passed::text, ''), true);
+            v_policy.share := CASE v_set.serves WHEN 'limit' THEN 'starts' ELSE p_policy.share END;
+            FOR v_row IN
+                SELECT * FROM tenantfair_walk(
+                    v_request, CASE v_set.serves WHEN 'loans' THEN 0 ELSE v_request.demand END, p_trace, v_policy,
+                    (SELECT ctid FROM tenantfair_policy WHERE id >= 1 ORDER BY id DESC LIMIT 1), p_call
+                )
+            LOOP
+                EXIT WHEN v_row.row_kind = 'call';
+                v_row.call_token := v_call.call_token;
+                v_row.visit_ordinal := v_row.visit_ordinal + v_call.inspections;
+                v_runs := v_runs || v_row.run_id;
+                -- Poison frees a slot, which the tenant may want in a set that has had its walk.
+                v_has_more := v_has_more OR v_row.poisoned_at IS NOT NULL;
+                RETURN NEXT v_row;
+            END LOOP;
+            v_policy.share := p_policy.share;
+            IF v_set.queues IS NULL THEN
+                -- This set's cursor is in the policy row, and its next walk must go on from there.
+                SELECT scan_ring_position, scan_laps, scan_lap_end, scan_turn_used
+                INTO v_policy.scan_ring_position, v_policy.scan_laps, v_policy.scan_lap_end, v_policy.scan_turn_used
+                FROM tenantfair_policy WHERE id >= 1 ORDER BY id DESC LIMIT 1;
+            END IF;
+
+            IF v_row.disposition = 'budget' THEN
+                v_has_more := true;
+                -- A tenant below its share may still be waiting.
+                v_may_lend := v_may_lend AND v_set.serves <> 'loans' AND v_row.inspections < least(32, p_policy.scan_budget);
+            ELSIF v_row.disposition = 'exhausted' AND v_set.serves = 'loans' THEN
+                v_spent[v_set.name] := coalesce(v_spent[v_set.name], '[]') || to_jsonb(v_set.takers);
+            END IF;
+            IF v_row.outcome_count > 0 AND v_call.outcome_count = 0 THEN
+                v_policy.queue_order := (v_policy.queue_order - v_set.key) || to_jsonb(v_set.key);
+            END IF;
+            IF v_row.outcome_count > 0 AND v_set.name <> '' THEN
+                v_policy.queue_buckets := tenantfair_spend_queue(v_set.name, v_runs, v_policy, p_request.now);
+                v_limit := tenantfair_queue_allowance(v_set.name, v_policy, p_request.now, p_request.expired_before);
+                v_has_more := v_has_more OR v_set.serves = 'turns' AND v_row.disposition = 'filled' AND v_limit.room > 0;
+                v_call.eligible_at := least(v_call.eligible_at, CASE v_limit.room WHEN 0 THEN v_limit.opens_at END);
+            END IF;
+            v_left := v_left - v_row.outcome_count;
+            v_call.outcome_count := v_call.outcome_count + v_row.outcome_count;
+            v_call.inspections := v_call.inspections + v_row.inspections;
+            v_call.laps_after := v_call.laps_after + v_row.laps_after - v_row.laps_before;
+            v_call.cursor_after := v_call.cursor_after + v_row.cursor_after - v_row.cursor_before;
+            v_call.denials := v_call.denials || (
+                SELECT jsonb_object_agg(key, value::integer + coalesce(v_call.denials[key]::integer, 0))
+                FROM jsonb_each(v_row.denials)
+            );
+        END LOOP;
+        EXIT WHEN NOT FOUND;
     END LOOP;
+    v_setting := set_config('tenantfair.passed', '', true);
 
     IF v_has_parked OR (v_policy.queue_order, v_policy.queue_buckets) <> (p_policy.queue_order, p_policy.queue_buckets) THEN
         UPDATE tenantfair_policy SET queue_order = v_policy.queue_order, queue_buckets = v_policy.queue_buckets

@@ -21,7 +21,7 @@ DECLARE
     v_columns text;
     v_count   integer;
 BEGIN
-    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'INSERT, UPDATE'::text) THEN
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT, INSERT, UPDATE'::text) THEN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
     END IF;
     created := 0;

@@ -24,6 +24,7 @@ PARTS = {
         Part("oracle", "tests.long.proof.oracle", alone=False),
         Part("cases", "tests.long.proof.cases", alone=False),
         Part("certificate", "tests.long.proof.certificate", alone=False),
+        Part("shares", "tests.long.proof.shares", alone=False, in_quick=False),
         Part("scale", "tests.long.proof.scale", alone=False, in_quick=False),
         Part("mutants", "tests.long.mutants.proof", alone=False, in_quick=False),
         Part("model", "tests.long.proof.model"),

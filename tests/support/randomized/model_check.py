@@ -214,8 +214,8 @@ class Checker:
             assert min(call.demand, model.OUTCOMES) - len(found.outcomes) <= call.reserve
 
     def check_nothing_is_left(self, before: model.Domain, call: LimitedCall, found: Claimed) -> None:
-        """After an exhausted call, only a limit or the reserve holds a run back."""
-        if found.call.disposition == "exhausted" and not call.reserve:
+        """After an exhausted call, a run waits only for a limit, the reserve or a kept thread."""
+        if found.call.disposition == "exhausted" and not call.kept:
             assert self.startable(self.history.now, call.queues) == []
 
     def check_parking(self) -> None:

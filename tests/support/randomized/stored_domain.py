@@ -69,7 +69,7 @@ def read_domain(
         cursors=cursors,
         queue_limits={name: _queue_limit(**limit) for name, limit in policy.queue_limits.items()},
         queue_buckets={name: datetime.fromisoformat(at) for name, at in policy.queue_buckets.items()},
-        queue_order=[(kind, own and frozenset(own)) for kind, own in map(json.loads, policy.queue_order)],
+        queue_order=[own and frozenset(own) for _, own in map(json.loads, policy.queue_order)],
     )
 
 

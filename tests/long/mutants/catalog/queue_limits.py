@@ -53,8 +53,8 @@ MUTANTS = (
     ),
     Mutant(
         "shared-starts",
-        "A limited queue shares starts, also where slots are shared.",
-        SqlFunction("tenantfair_walk_sets", "v_policy.share := 'starts';", ""),
+        "A scarce limit shares starts, also where slots are shared.",
+        SqlFunction("tenantfair_walk_sets", "WHEN 'limit' THEN 'starts'", "WHEN 'limit' THEN 'slots'"),
         "claim/test_queue_limits.py::test_tokens_go_by_weight_whatever_the_backlogs_the_durations_and_the_other_queues[slots]",
     ),
     Mutant(
@@ -84,13 +84,47 @@ MUTANTS = (
     Mutant(
         "shared-reserve",
         "A borrower does not get the reserve through a limited queue.",
-        SqlFunction("tenantfair_live_claims", "OR p_request.queues[1] = ''", ""),
-        "claim/test_queue_limits.py::test_the_reserve_goes_only_to_a_tenant_below_its_share_and_costs_nobody_a_turn",
+        SqlFunction("tenantfair_live_claims", ", '']", "]"),
+        "claim/test_queue_limits.py::test_the_reserve_goes_only_to_a_tenant_below_its_share",
     ),
     Mutant(
         "shared-ahead",
         "No run of a limited queue is claimed ahead.",
         SqlFunction("tenantfair_walk_sets", "= 'true'", "= 'never'"),
         "claim/test_queue_limits.py::test_a_claim_ahead_stops_only_for_a_limited_run_that_could_start",
+    ),
+    Mutant(
+        "shares-quiet",
+        "A tenant with nothing running starts at once.",
+        SqlFunction("tenantfair_walk_sets", "integer := p_reserve;", "integer := 0;"),
+        "claim/shares/test_rules.py::test_a_quiet_tenant_starts_at_once[two_queues]",
+    ),
+    Mutant(
+        "shares-ample",
+        "A limit that is never reached changes no share.",
+        SqlFunction("tenantfair_divide_loans", "(running + earlier)::float8 / weight,", "earlier,"),
+        "claim/shares/test_rules.py::test_an_ample_limit_changes_no_share[one_quick]",
+    ),
+    Mutant(
+        "shares-others",
+        "A limit lowers no other tenant's share.",
+        SqlFunction("tenantfair_walk_sets", "v_passed := v_scarce.passed;", ""),
+        "claim/shares/test_rules.py::test_a_scarce_limit_takes_no_threads_from_another_queue[cap]",
+    ),
+    Mutant(
+        "shares-rate",
+        "A scarce rate goes by weight, whatever its tenants run elsewhere.",
+        SqlFunction("tenantfair_kept_for_tokens", "RETURN v_kept;", "RETURN 0;"),
+        "claim/shares/test_rules.py::test_a_tenants_imports_cost_it_no_turn_at_a_rate[readme]",
+    ),
+    Mutant(
+        "shares-same",
+        "Naming all queues gives the shares of naming none.",
+        SqlFunction(
+            "tenantfair_contenders",
+            "(run.queue_name = ANY (p_request.queues))",
+            "(run.queue_name = p_request.queues[1])",
+        ),
+        "claim/shares/test_rules.py::test_naming_all_queues_changes_no_share",
     ),
 )

@@ -186,6 +186,12 @@ def is_queue_name(value: object) -> bool:
     return not any(char == "\0" or "\ud800" <= char <= "\udfff" for char in value)
 
 
+def check_limited_name(name: str) -> None:
+    """Raise `InvalidOption` if the name is too long for the key of a cursor, which would fail all claims."""
+    if len(name.encode()) > (most := 2600):
+        raise InvalidOption("queue", f"the name of a limited queue has at most {most} bytes: {shown(name)}")
+
+
 def stored_queue_limit(cap: object = None, rate: object = None, burst: object = None) -> dict[str, Any]:
     """Return a queue's limit as the policy stores it; empty if it has none. Raises `InvalidOption`."""
     for name, value, most in (("cap", cap, MAX_CAP), ("burst", burst, MAX_BURST)):
@@ -376,6 +382,7 @@ def _queue_limits(key: str, value: object) -> dict[str, dict[str, Any]]:
         if unknown := unknown_keys(limit, ("cap", "rate", "burst")):
             raise ConfigurationError(f"{SETTING}[{key!r}][{queue!r}]: {unknown}")
         try:
+            check_limited_name(queue)
             limits[queue] = stored_queue_limit(**limit)
         except InvalidOption as error:
             raise ConfigurationError(f"{SETTING}[{key!r}][{queue!r}]: {error}") from None

@@ -68,8 +68,11 @@ class LimitForm(forms.Form):
             policy.limit_queue(queue, using=using, **self.cleaned_data)
         except ValidationError as error:
             self.add_error("cap", error)
-        except InvalidOption:  # the fields have checked all else
-            self.add_error("burst", _("A burst needs a rate."))
+        except InvalidOption as error:  # the fields have checked all else
+            if error.option == "queue":
+                self.add_error("cap", _("The queue's name is too long for a limit."))
+            else:
+                self.add_error("burst", _("A burst needs a rate."))
         return not self.errors
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 from django.db import OperationalError
 
 from tenantfair import audit, databases
-from tenantfair.conf import is_queue_name, stored_queue_limit
+from tenantfair.conf import check_limited_name, is_queue_name, stored_queue_limit
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy, WorkerStatus
@@ -48,6 +48,8 @@ def limit_queue(
     changes = {key: value for key, value in given.items() if value is not UNCHANGED}
     if not changes:
         raise InvalidOption("cap", "give a cap, a rate or a burst; None removes one")
+    if any(changes.values()):
+        check_limited_name(name)
     # Before any database is written. A burst alone can be judged only by the stored rate.
     stored_queue_limit(**{"rate": "1/s", **changes})
 

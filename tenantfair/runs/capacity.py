@@ -6,10 +6,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from django.db.models import Subquery
+
 from tenantfair import databases
 from tenantfair.core.reasons import WorkerCause
 from tenantfair.db import Database, plans
-from tenantfair.models import WorkerStatus
+from tenantfair.models import Policy, WorkerStatus
 
 
 class WorkerLoad(NamedTuple):
@@ -21,10 +23,17 @@ class WorkerLoad(NamedTuple):
     reserve: int = 0
     # The tenants that its reserve is kept from, as far as `Capacity.for_tenants()` was asked.
     borrowers: frozenset[str] = frozenset()
+    # Its queues with a rate. The claim may keep a further thread from borrowers for each one's next token.
+    rated_queues: int = 0
+
+    @property
+    def kept(self) -> int:
+        """The most threads that it does not lend."""
+        return self.reserve + self.rated_queues
 
     def is_full_for(self, scope_key: str | None) -> bool:
         """Return whether the worker has no free thread that this tenant may have."""
-        return self.busy + (self.reserve if scope_key in self.borrowers else 0) >= self.threads
+        return self.busy + (self.kept if scope_key in self.borrowers else 0) >= self.threads
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +54,7 @@ class Capacity:
         """Add which of these tenants are borrowers. It reads nothing while workers have threads to lend."""
         keys, found = list(scope_keys), {}
         for each in self.workers:
-            if each.reserve and each.busy + each.reserve >= each.threads and each.queues not in found:
+            if each.kept and each.busy + each.kept >= each.threads and each.queues not in found:
                 params = {"scope_keys": keys, "queues": each.queues and sorted(each.queues)}
                 with plans.index_scans_only(database.alias):
                     found[each.queues] = frozenset(key for (key,) in database.rows("borrowers", params))
@@ -64,9 +73,12 @@ class Capacity:
 def read_capacity(using: str | None = None) -> Capacity:
     """Return the workers that claim runs now, from one statement."""
     workers = WorkerStatus.objects.using(databases.get(using).alias).claiming()
-    return Capacity(
-        tuple(
-            WorkerLoad(None if queues is None else frozenset(queues), threads, busy, reserve)
-            for queues, threads, busy, reserve in workers.values_list("queues", "threads", "busy", "reserve")
-        )
-    )
+    limits = Subquery(Policy.objects.filter(pk=1, share="slots").values("queue_limits"))
+    loads = []
+    for names, threads, busy, reserve, limited in workers.values_list(
+        "queues", "threads", "busy", "reserve", limits
+    ):
+        queues = None if names is None else frozenset(names)
+        rated = {name for name, limit in (limited or {}).items() if "rate" in limit}
+        loads.append(WorkerLoad(queues, threads, busy, reserve, rated_queues=len(rated & (queues or rated))))
+    return Capacity(tuple(loads))

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Final, Literal
 from uuid import UUID
 
@@ -89,14 +89,16 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
     if moving_to is not None:
         raise databases.InTransit(run_id, explanation)
-    return _with_bound(now, _with_isolation(now, explanation, database), capacity, database)
+    explanation = _with_holder(_with_isolation(now, explanation, database), database)
+    return _with_bound(now, explanation, capacity, database)
 
 
 def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) -> Explanation:
     """Explain a tenant at `now`; None is the database's clock."""
     capacity = read_capacity(database.alias)
     (explanation,) = _of_tenants(now, [scope_key], capacity, database).values()
-    return _with_bound(now, _with_isolation(now, explanation, database), capacity, database)
+    explanation = _with_holder(_with_isolation(now, explanation, database), database)
+    return _with_bound(now, explanation, capacity, database)
 
 
 def _explain_batch(batch_id: UUID, database: Database) -> Explanation:
@@ -172,6 +174,16 @@ def _with_moves(explanations: list[Explanation], database: Database) -> Iterator
         else:
             limited_by = "move" if (each.reason, each.limited_by) == ("paused", "tenant") else each.limited_by
             yield replace(each, limited_by=limited_by, moved_to=row.moved_to, moving_from=row.moving_from)
+
+
+def _with_holder(why: Explanation, database: Database) -> Explanation:
+    """Add the other tenant that holds most of the shared cap for which the run waits."""
+    if (why.reason, why.limited_by) == ("at_cap", "queue_limit"):
+        with plans.index_scans_only(database.alias):
+            holders = database.rows("queue_holder", {"queue": why.queue, "age": timedelta(0)})
+        if holders and holders[0][0] != (why.tenant_id or TENANTLESS_SCOPE):
+            return replace(why, held_by=holders[0][0])
+    return why
 
 
 def _with_isolation(now: datetime | None, why: Explanation, database: Database) -> Explanation:

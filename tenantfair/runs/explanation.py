@@ -72,6 +72,9 @@ class Explanation:
     held_by_reserve: bool = False
     # Whether the run's worker is being replaced, because a run of this task had to be stopped by force.
     worker_retiring: bool = False
+    # The other tenant that holds most of the queue's shared cap; "" for the runs without a tenant. No
+    # sentence names it, because a project may show those to its customers.
+    held_by: str | None = None
 
     @property
     def sentence(self) -> str:
@@ -105,6 +108,11 @@ class Explanation:
             and (self.running or 0) > self.cap
         ):
             return _("A lower cap stops no run. If its runs hang, pause the tenant and restart the workers.")
+        if self.held_by is not None:
+            return _(
+                "Another tenant holds most of it. If its runs hang, cancel them. To keep room for others, cap"
+                " each tenant with QUEUE_CAPS."
+            )
         return str(WORDING[self.reason].advice.get(self.limited_by, ""))
 
     @property

@@ -1,4 +1,4 @@
-"""Finds limits under which the long runs of one tenant can take every thread of all workers."""
+"""Finds limits under which the long runs of a few tenants can take every thread of all workers."""
 
 from __future__ import annotations
 
@@ -10,18 +10,24 @@ from tenantfair.worker.config import WorkerConfig
 
 
 def warning(config: WorkerConfig) -> str | None:
-    """Return a warning if one tenant's cap or weight covers the threads of a queue that the worker serves."""
-    if not config.settings.has_tenants or not (rows := Database(config.using).rows("largest_tenant")):
+    """Return a warning if the worker is too small for a reserve, or if caps or weights defeat it."""
+    database = Database(config.using)
+    if not config.settings.has_tenants or not (rows := database.rows("largest_tenant")):
         return None
     ((share, queue_caps, largest),) = rows
+    if share == "slots" and config.reserve == 0:
+        return None  # the operator lets any tenant borrow every thread
     if share == "slots" and not config.reserve_under(share):
-        return None  # the weight changes nothing: any tenant may borrow every thread
+        return (
+            f"A worker with a concurrency of {config.concurrency} reserves no thread, so one tenant's long"
+            " runs can take them all. Pass --reserve 1 with at least two threads, or --reserve 0 to accept it"
+        )
     capacity = read_capacity(config.using)
     for queue in config.queues or (None,):
         most = min(largest, json.loads(queue_caps).get(queue, largest))
         threads = sum(worker.threads for worker in capacity.serving(queue))
+        workers = f"the live workers of the queue {queue!r}" if queue else "the live workers"
         if 0 < threads <= most:
-            workers = f"the live workers of the queue {queue!r}" if queue else "the live workers"
             remedy = (
                 f"Keep each tenant's weight or cap below {threads}"
                 if share == "slots"
@@ -30,5 +36,11 @@ def warning(config: WorkerConfig) -> str | None:
             return (
                 f"One tenant may have {most} runs in progress, and {workers} have {threads} threads,"
                 f" so its long runs can keep all other tenants waiting. {remedy}"
+            )
+        reserve = sum(worker.reserve for worker in capacity.serving(queue)) if share == "slots" else 0
+        if reserve and (weights := max(most, database.value("busy_weights"))) > reserve:
+            return (
+                f"Weights entitle tenants to {weights} threads, and {workers} reserve only {reserve}, so a"
+                " quiet tenant can have to wait for long runs. Raise the reserve, or lower the weights"
             )
     return None

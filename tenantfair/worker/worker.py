@@ -108,6 +108,14 @@ class Worker:
         aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or settings.aliases
         if reserve is None and settings.has_tenants:
             reserve = settings.reserve
+            if (
+                is_set("CONCURRENCY")
+                and concurrency
+                and reserve
+                and concurrency <= reserve < settings.concurrency
+            ):
+                # The setting was chosen for a larger worker.
+                reserve = reserve * concurrency // settings.concurrency or None
         config = WorkerConfig(
             settings=settings,
             using=aliases[0],

@@ -45,6 +45,14 @@ def test_the_borrower_is_not_stalled_whether_the_reserve_is_in_use_or_not(busy):
     assert runs.explain_tenant("acme").held_by_reserve == (busy == 3)
 
 
+def test_a_thread_that_may_be_kept_for_a_token_is_no_stall():
+    WorkerStatus.objects.update(threads=5)
+    policy.limit_queue("llm", cap=1)
+    assert stalled() == ([("acme", "awaiting_turn")], True)
+    policy.limit_queue("llm", rate="2/m")
+    assert stalled() == ([], False)
+
+
 def test_the_explanation_names_the_reserve(held_back):
     for why in (runs.explain(held_back), runs.explain_tenant("acme")):
         assert why.reason == "workers_full"

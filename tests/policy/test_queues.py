@@ -1,13 +1,17 @@
 """The limits of a queue and the end of its pause: in code, in the settings, and as operators see them."""
 
+import random
+import string
 from datetime import timedelta
+from io import StringIO
 
 import pytest
 from django.core import checks
+from django.core.management import call_command
 
 from tenantfair import doctor, monitoring, policy, runs
 from tenantfair.exceptions import InactiveEngine, InvalidOption, StaleVersion
-from tenantfair.models import AuditEntry, Policy
+from tenantfair.models import AuditEntry, Policy, Run
 from tenantfair.policy import QueueLimit
 from tenantfair.testing import drain
 from tests.support.factories import claim, run_in, worker_status
@@ -155,3 +159,38 @@ def test_room_is_a_stall_only_if_it_stays_unused(initialised, options, reason, u
 
     found = [each.kind for each in monitoring.problems()], list(waits_by_cause())
     assert found == ((["stalled"], ["awaiting_turn"]) if unused_for else ([], [reason]))
+
+
+@pytest.mark.parametrize(("age", "cap", "is_warned"), [(90, 4, True), (1, 4, False), (90, 5, False)])
+def test_health_and_explain_name_the_tenant_whose_runs_fill_the_cap(
+    initialised, admin_client, age, cap, is_warned
+):
+    worker_status(threads=10)
+    policy.limit_queue("llm", cap=cap)
+    policy.put_override("hanging", 4)
+    add_runs("hanging", 9, queue_name="llm", wake_at=ago(100))
+    claim(8)
+    Run.objects.exclude(claim_token=None).update(last_attempted_at=ago(age))
+    assert (monitoring.warnings(), runs.explain_tenant("hanging").held_by) == ([], None)
+    add_runs("quiet", queue_name="llm", wake_at=ago(80))
+
+    found = [(each.kind, each.wait.scope_key, each.held_by) for each in monitoring.warnings()]
+    assert found == [("long_at_cap", "quiet", "hanging")] * is_warned
+    dashboard = admin_client.get("/admin/tenantfair/dashboard/").text
+    assert ("Long runs of the tenant hanging" in dashboard) == is_warned
+    call_command("tenantfair_explain", "--tenant=quiet", stdout=(output := StringIO()))
+    assert ("hanging" in output.getvalue()) == (cap == 4)
+    assert "hanging" not in str(runs.explain_tenant("quiet"))
+
+
+def test_no_name_of_a_limited_queue_can_stop_the_claim(initialised, settings):
+    longest = "".join(random.Random(0).choices(string.ascii_letters, k=2600))
+    with pytest.raises(InvalidOption, match="at most 2600 bytes"):
+        policy.limit_queue(longest + "x", cap=1)
+    policy.limit_queue(longest + "x", cap=None)
+    policy.limit_queue(longest, cap=1)
+    runs.enqueue(add, args=[1], tenant_id="acme")
+    assert len(drain()) == 1
+
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_LIMITS": {longest + "x": {"cap": 1}}}
+    assert any("at most 2600 bytes" in message.msg for message in checks.run_checks())

@@ -153,3 +153,10 @@ def test_the_reserve_follows_the_share_in_force(settings, own, newer, kept):
     state.watch()
 
     assert [before, state.threads.kept] == kept
+
+
+@pytest.mark.parametrize(("concurrency", "kept"), [(None, 10), (40, 10), (10, 5), (3, 1), (1, 0)])
+def test_a_worker_too_small_for_the_setting_reserves_the_same_fraction(settings, concurrency, kept):
+    settings.TENANTFAIR = README | {"CONCURRENCY": 20, "RESERVE": 10}
+
+    assert Worker(concurrency=concurrency).config.reserve_under("slots") == kept

@@ -1,10 +1,11 @@
-"""A worker warns if one tenant's cap or weight covers the threads of all workers."""
+"""A worker warns if its size, a cap or the weights let a few tenants take all threads."""
 
 import pytest
 
 from tenantfair import policy
 from tenantfair.worker import Worker, starvation
 from tenantfair.worker.services.reporter import Reporter
+from tests.support.factories import run_in
 from tests.support.monitoring.worker_rows import report_worker
 from tests.support.worker_parts import worker_context
 
@@ -58,3 +59,32 @@ def test_a_worker_warns_once_and_first_lets_its_siblings_report(settings, caplog
         reporter._started_at, reporter._prune_at = reporter._started_at - 60, 0.0
 
     assert counts == expected
+
+
+@pytest.mark.parametrize("reserve", [None, 0, 1])
+def test_a_small_worker_warns_unless_its_reserve_was_chosen(settings, reserve):
+    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100} | SLOTS
+    policy.synchronize()
+
+    warning = starvation.warning(Worker(concurrency=3, reserve=reserve).config)
+
+    assert "reserves no thread" in warning if reserve is None else warning is None
+
+
+@pytest.mark.parametrize(
+    ("reserve", "busy", "threads"),
+    [(10, "abc", 12), (10, "abm", 12), (10, "bcm", None), (4, "", None), (3, "", 4)],
+)
+def test_the_weights_in_use_are_compared_with_the_reserve(settings, reserve, busy, threads):
+    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100} | SLOTS
+    policy.synchronize()
+    for tenant in "abc":
+        policy.configure(tenant, weight=4)
+    policy.configure("m", parent="c")
+    for tenant in busy:
+        run_in("claimed", tenant_id=tenant)
+    report_worker(threads=20, reserve=reserve)
+
+    warning = starvation.warning(Worker(concurrency=20, reserve=reserve).config)
+
+    assert f"entitle tenants to {threads} threads" in warning if threads else warning is None

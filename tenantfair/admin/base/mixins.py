@@ -297,5 +297,9 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
         # These slots and tokens are used by several tenants, of which some may be hidden.
         explanation = replace(explanation, running=None, idle_slots=None, cap=None, next_token_at=None)
     return replace(
-        explanation, max_other_starts=None, threads=None, workers=0 if explanation.workers == 0 else None
+        explanation,
+        held_by=None,
+        max_other_starts=None,
+        threads=None,
+        workers=0 if explanation.workers == 0 else None,
     )

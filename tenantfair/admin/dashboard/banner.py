@@ -232,6 +232,11 @@ def _slow_run(problem: Problem, links: Links) -> Alert:
 
 
 def _long_at_cap(problem: Problem, links: Links) -> Alert:
+    if problem.wait and problem.held_by is not None:
+        headline = _("The queue %s is at its shared cap.") % quoted(problem.wait.queue or "")
+        return _of_threads(
+            problem, links, headline, _("A run has waited for a thread for %s.") % _span(problem)
+        )
     headline, url = _("A tenant is at its limit."), ""
     if problem.wait and links.access.may_view(Partition):
         is_cap = problem.wait.cause == "at_cap"

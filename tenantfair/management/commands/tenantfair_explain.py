@@ -38,6 +38,7 @@ _ROWS = (
     "run_id",
     "tenant_id",
     "queue",
+    "held_by",
     "due_at",
     "limited_by",
     "parent",
@@ -137,6 +138,8 @@ def _table(values: dict[str, Any]) -> str:
     cells = values | {"tenant_id": scope_label(values["tenant_id"] or TENANTLESS_SCOPE)}
     if not (values["tenant_id"] or get_settings().has_tenants):
         cells["tenant_id"] = None
+    if values["held_by"] is not None:
+        cells["held_by"] = scope_label(values["held_by"])
     if not values["ahead_is_exact"]:
         cells["ahead"] = f"{values['ahead']}+"
     rows = [(name.replace("_", " "), cells[name]) for name in _ROWS if cells[name] is not None]

@@ -160,7 +160,7 @@ class Problem:
     until: datetime | None = None
     # Whether it affects only one tenant or a few runs, which makes it a warning.
     is_contained: bool = False
-    # The tenant whose long runs of `task_path` hold the threads that `wait` is for.
+    # The tenant whose long runs of `task_path` hold the threads or the shared cap that `wait` is for.
     held_by: str | None = None
     # The runs that the backlog gains in a minute, if it keeps growing.
     growth: float = 0

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Final
 
+from tenantfair.db import Database
 from tenantfair.models.batches import BATCH_STATE, Batch
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
@@ -62,8 +63,29 @@ def starts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         found = _of_wait("workers_behind", "for a thread", wait, growth)
         yield with_holder(found, figures, timedelta(seconds=found.threshold))
     limited = (wait for wait in late if wait.cause == "at_cap" or (growth and wait.cause == "rate_limited"))
-    if wait := next((wait for wait in limited if wait.workers == "awaiting_turn"), None):
+    if held := next(_behind_a_held_cap(figures, thresholds), None):
+        yield held
+    elif wait := next((wait for wait in limited if wait.workers == "awaiting_turn"), None):
         yield _of_wait("long_at_cap", f"at a limit ({wait.cause}), while threads are free", wait, growth)
+
+
+def _behind_a_held_cap(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find the tenants that wait for a queue's shared cap, which another tenant's long runs fill."""
+    if (most := thresholds.max_stall) is None or figures.among is not None:
+        return
+    waits = [wait for wait in figures.waits() if wait.cause == "at_cap" and wait.wait > most]
+    waits.sort(key=lambda wait: wait.since)
+    database = Database(figures.using)
+    for queue in dict.fromkeys(wait.queue for wait in waits):
+        for holder, task in database.rows("queue_holder", {"queue": queue, "age": most}):
+            for wait in (wait for wait in waits if wait.queue == queue and wait.scope_key != holder):
+                seconds = wait.wait.total_seconds()
+                message = (
+                    f"A run has waited {seconds:.0f} s for the shared cap of the queue {queue!r}."
+                    f" Another tenant's long runs of {task} hold it."
+                )
+                found = Problem("long_at_cap", seconds, most.total_seconds(), message, wait)
+                yield replace(found, task_path=task, held_by=holder)
 
 
 def _is_behind(tenant: TenantLoad, wait: Wait, *, is_growing: bool, is_shrinking: bool) -> bool:

@@ -1,7 +1,7 @@
 # Needs python3 (3.11 or newer) with pip, and make. Everything else comes into .venv at first use.
 
 .DEFAULT_GOAL := help
-.PHONY: help test test-long lint types docs pictures demo admin proof soak mutants snapshot test-matrix test-celery test-products bench bench-peers clean rebuild
+.PHONY: help test test-long test-variants test-oldest test-last-release release-check lint types docs pictures demo admin proof soak mutants snapshot test-matrix test-celery test-products bench bench-peers clean rebuild
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -9,12 +9,16 @@ PEERS := .peers
 ARGS ?=
 # Each test process starts its own PostgreSQL. They cannot share the one that DATABASE_URL names.
 JOBS ?= $(if $(DATABASE_URL),0,auto)
-PYTEST := $(PY) -m pytest --numprocesses=$(JOBS) --maxprocesses=8 $(if $(SHUFFLE),--shuffle=$(SHUFFLE))
+# Slow tests often wait for a worker, so they get one process more than there are cores.
+test-long: JOBS = $(if $(DATABASE_URL),0,$$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
+PARALLEL = --numprocesses=$(JOBS) --maxprocesses=8
+PYTEST = $(PY) -m pytest $(PARALLEL) $(if $(SHUFFLE),--shuffle=$(SHUFFLE))
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PIP_NO_INPUT := 1
 export PIP_REQUIRE_VIRTUALENV := 0
 export PIP_USER := 0
+export PATH := $(PATH):$(CURDIR)/.cache/bin
 export NO_MKDOCS_2_WARNING := 1
 unexport PYTHONHOME PYTHONPATH
 # Container images often set this. Each process that a test starts would then compile the package again.
@@ -40,13 +44,25 @@ $(VENV)/.stamp: rebuild
 endif
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 test: $(VENV)/.stamp ## Run the fast tests (ARGS="path" or ARGS="-k name" selects; SHUFFLE=seed)
 	@$(PYTEST) --dist=worksteal -m 'not slow' $(ARGS)
 
 test-long: $(VENV)/.browser $(VENV)/.types ## Run the slow tests: processes, faults, interleavings, docs, browser
-	@$(PYTEST) --dist=loadfile -m slow $(ARGS)
+	@$(PYTEST) --dist=loadfile -m 'slow and not variant' $(ARGS)
+
+test-variants: $(VENV)/.browser $(VENV)/.types ## Run the slow tests' variants: other settings, sizes and releases
+	@$(PYTEST) --dist=loadfile -m variant $(ARGS)
+
+test-oldest: $(VENV)/.stamp ## Run real workers on the oldest supported versions
+	@$(PY) -m tests.long.matrix --oldest $(ARGS)
+
+test-last-release: $(VENV)/.browser $(VENV)/.types ## Run the last release's own tests against this package
+	@$(PY) -m tests.long.release.last_release $(PARALLEL) --dist=loadfile $(ARGS)
+
+release-check: $(VENV)/.stamp ## Run what a release needs beyond .ci/run; it resumes (PART=name)
+	@$(PY) -m tests.long.release $(if $(PART),--part $(PART))
 
 lint: $(VENV)/.lint ## Check style, format and import direction
 	@$(PY) -m ruff check .

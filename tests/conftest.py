@@ -1,4 +1,4 @@
-"""Fixtures for all tests, their order, and the division into fast and slow ones."""
+"""Fixtures for all tests, their order, and the division into fast ones, slow ones and variants."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ pytest.register_assert_rewrite("tests.support.randomized.model_check")
 
 SLOW_FOLDERS = [Path(__file__).with_name(name) for name in ("long", "benchmarks")]
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
+VARIANTS = re.findall(r"^(\w\S*) *(.*)", Path(__file__).with_name("variants.txt").read_text(), re.MULTILINE)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -60,6 +61,10 @@ def pytest_collection_finish() -> None:
 def pytest_itemcollected(item: pytest.Item) -> None:
     if any(item.path.is_relative_to(folder) for folder in SLOW_FOLDERS):
         item.add_marker(pytest.mark.slow)
+    if item.get_closest_marker("slow") and any(
+        item.nodeid.startswith(f"tests/{path}") and re.search(names, item.name) for path, names in VARIANTS
+    ):
+        item.add_marker(pytest.mark.variant)
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

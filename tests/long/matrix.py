@@ -27,27 +27,38 @@ LOWEST_COMPILED = "psycopg[binary]==3.2.1"
 OLDEST = f"3.11-{LOWEST}-15"
 # In 16.4, DISCARD ALL still drops a login's default role.
 COMBINATIONS = ("3.14-6.1-18", "3.14-6.0-17", "3.12-5.2-15", f"3.11-{PURE}-16.4", OLDEST)
-# The tests that touch the interpreter, another package or the server's catalog, and real worker processes.
-SLICE = (
-    "admin/test_every_page.py::test_a_models_pages_work_alone_on_a_site",
+# What CI runs on the oldest versions: real workers, and the driver.
+SHORT_SLICE = (
+    "docs/test_quick_start.py",
+    "long/processes/test_failed_attempts.py",
+    "long/processes/test_kept_sessions.py",
+    "long/processes/test_smoke.py",
     "backend/test_backend.py",
+    "claim/test_queue_limits.py",
+    "db",
+)
+# The matrix adds the other tests that touch the interpreter, another package or the server's catalog.
+SLICE = (
+    "long/production",
+    *SHORT_SLICE,
+    "admin/test_every_page.py::test_a_models_pages_work_alone_on_a_site",
     "backend/test_task_classes.py",
     "claim/test_cap.py",
     "core/test_annotations.py",
     "core/test_task_options.py",
-    "db",
+    "execution/test_custom_settings.py",
     "execution/test_execute.py",
     "execution/test_isolation.py",
     "execution/test_unresettable_sessions.py",
     "install/projects/test_django_tenants.py::test_the_backend_runs_each_task_in_the_schema_it_was_enqueued_in",
     "install/test_two_domains.py",
-    "long/processes/test_smoke.py",
     "periodic/test_schedules.py",
     "runs/test_enqueuing.py",
     "telemetry/test_otel.py",
     "telemetry/test_sentry.py",
     "worker/process",
 )
+PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n2", "--dist=loadfile", "-m", "not variant")
 PRINT_VERSIONS = """
 import platform, django, psycopg
 print(f"Python {platform.python_version()}, Django {django.__version__},", end=" ")
@@ -91,11 +102,13 @@ def main() -> int:
     parser.add_argument(
         "--folder", type=Path, default=ROOT / ".matrix", help="for downloads and logs (default: .matrix)"
     )
+    parser.add_argument("--oldest", action="store_true", help=f"run a short slice on {OLDEST}")
     options, tests = parser.parse_known_args()
     folder = options.folder.resolve()
     (folder / "logs").mkdir(parents=True, exist_ok=True)
-    tests = tests or [f"tests/{path}" for path in SLICE]
-    passed = [run(each, folder, tests) for each in options.only or map(combination, COMBINATIONS)]
+    tests = tests or [f"tests/{path}" for path in (SHORT_SLICE if options.oldest else SLICE)]
+    chosen = options.only or map(combination, [OLDEST] if options.oldest else COMBINATIONS)
+    passed = [run(each, folder, tests) for each in chosen]
     print(f"{sum(passed)} of {len(passed)} combinations passed")
     return 0 if all(passed) else 1
 
@@ -112,7 +125,7 @@ def run(versions: Combination, folder: Path, tests: list[str]) -> bool:
     log = folder / "logs" / f"{versions}.log"
     with log.open("w") as output:
         code = subprocess.call(
-            [python, "-m", "pytest", "-q", "--durations=10", *tests],
+            [python, "-m", "pytest", *PYTEST_OPTIONS, *tests],
             cwd=ROOT,
             env=clean_environment() | {"PYTHONPATH": str(ROOT), "TENANTFAIR_PG_BIN": str(programs)},
             stdin=subprocess.DEVNULL,

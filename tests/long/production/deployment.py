@@ -11,9 +11,11 @@ import sys
 import urllib.request
 import venv
 from contextlib import ExitStack, contextmanager
+from importlib.metadata import version
 from pathlib import Path
 from typing import NamedTuple
 
+import django
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 from psycopg.rows import dict_row
@@ -76,10 +78,17 @@ class Deployment:
             "-qq",
             "--no-compile",
         ]
-        subprocess.run([*pip, build_wheel(self.folder), "-r", HERE / "requirements.txt"], check=True)
+        # The versions under test are those of this environment.
+        backport = ["django_tasks"] if django.VERSION < (6,) else []
+        pins = [f"{name}=={version(name)}" for name in ("Django", "psycopg", "celery", *backport)]
+        driver = ["psycopg[binary]"] if psycopg.pq.__impl__ == "binary" else []
+        subprocess.run(
+            [*pip, build_wheel(self.folder), *pins, *driver, "-r", HERE / "requirements.txt"], check=True
+        )
         self.call("django-admin", "startproject", "shop", ".")
         readme = (ROOT / "README.md").read_text(encoding="utf-8")
         with (self.folder / "shop/settings.py").open("a") as settings:
+            settings.write(f"INSTALLED_APPS += {backport}\n")
             settings.write(re.search(r"# shop/settings.py.*?(?=```)", readme, re.DOTALL)[0])
         shutil.copytree(HERE / "shop", self.folder / "shop", dirs_exist_ok=True)
         self._environment["DJANGO_SETTINGS_MODULE"] = "shop.production"

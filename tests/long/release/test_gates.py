@@ -1,0 +1,76 @@
+"""The two gates fail when they should, and the release check resumes."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.long.release import last_release
+from tests.long.release.__main__ import PARTS, main
+from tests.support.releases import ROOT
+from tests.support.skips import EXPECTED
+
+SAMPLE = f"""
+import pytest
+def test_good(): pass
+def test_version(): pytest.skip({EXPECTED[0]!r})
+def test_tool(): pytest.skip("needs a tool")
+def test_broken(): assert False
+@pytest.mark.parametrize("case", [1])
+def test_worded(case): assert False
+"""
+
+
+def run_pytest(folder, text, *arguments):
+    (folder / "test_sample.py").write_text(text)
+    environment = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-ptests.support.skips", *arguments]
+    return subprocess.call(command, cwd=folder, env=environment)
+
+
+@pytest.mark.parametrize(
+    ("text", "arguments", "code"),
+    [
+        (SAMPLE, ["-ktest_tool"], 0),
+        (SAMPLE, ["-ktest_tool", "--strict-skips"], 1),
+        (SAMPLE, ["-ktest_version", "--strict-skips"], 0),
+        ("import pytest; pytest.importorskip('absent')", ["--strict-skips"], 2),
+    ],
+    ids=["lenient", "unexpected", "expected", "module"],
+)
+def test_only_an_unexpected_skip_fails_a_strict_run(tmp_path, text, arguments, code):
+    assert run_pytest(tmp_path, text, *arguments) == code
+
+
+def test_a_test_of_the_last_release_must_pass_or_be_excused(tmp_path):
+    run_pytest(tmp_path, SAMPLE, "--junitxml=report.xml")
+    allowed = last_release.excused('["reads wording"]\n"test_sample::test_worded" = "a message"')
+
+    assert last_release.judge(tmp_path / "report.xml", allowed) == {
+        "passed": ["test_sample::test_good"],
+        "excused": ["test_sample::test_worded[1]"],
+        "skipped": ["test_sample::test_version"],
+        "failed": ["test_sample::test_tool", "test_sample::test_broken"],
+    }
+
+
+def test_a_change_on_purpose_is_no_excuse():
+    with pytest.raises(ValueError, match="excuses no test"):
+        last_release.excused(last_release.EXCUSED.read_text() + '["changed on purpose"]')
+
+
+def test_the_release_check_repeats_only_what_has_not_passed_on_these_files(tmp_path, capfd):
+    def check(*arguments):
+        code = main(arguments, tmp_path)
+        return code, [line[3:] for line in capfd.readouterr().out.splitlines() if line.startswith("== ")]
+
+    subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
+    (tmp_path / ".gitignore").write_text(".cache\n")
+    (tmp_path / "Makefile").write_text("proof:\n\ttest -e .cache/fixed\n%:\n\ttrue\n")
+
+    assert check() == (1, list(PARTS))
+    (tmp_path / ".cache/fixed").touch()
+    assert check() == (0, ["proof"])
+    assert check("--part=soak") == (0, ["soak"])
+    (tmp_path / "new.py").touch()
+    assert check() == (0, list(PARTS))

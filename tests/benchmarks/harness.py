@@ -29,7 +29,7 @@ SERVER_OPTIONS = {
     # It would work for one side during the other side's round.
     "autovacuum": "off",
 }
-README_SETTINGS = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"}
+README_SETTINGS = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots", "CONCURRENCY": 20, "RESERVE": 10}
 
 
 class NotRun(Exception):

@@ -7,8 +7,8 @@ from functools import partial
 from statistics import median
 from typing import NamedTuple
 
-from tenantfair.conf import MAX_CAP, Settings
-from tests.benchmarks import workers
+from tenantfair.conf import MAX_CAP
+from tests.benchmarks import fairness, workers
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 
@@ -69,7 +69,7 @@ def queries(bench):
     sides = {
         f"{name}, {slots or 'default'} slots": partial(drain, client, "enqueue_reads", 600, slots)
         for name, client in rivals.items()
-        for slots in (None, Settings().concurrency)
+        for slots in (None, fairness.THREADS)
     }
     our_side = partial(drain, bench.quick_start(), "enqueue_reads", 3000)
     ours, *results = bench.alternate(our_side, *sides.values(), rounds=3, warm_up=False)
@@ -162,6 +162,7 @@ def start_redis(bench):
 
 
 WORKLOADS = {
+    "fairness": lambda bench: fairness.compare(bench, start_redis(bench)),
     "queries": queries,
     "shapes": shapes,
     "throughput": throughput,

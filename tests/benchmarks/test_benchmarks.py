@@ -1,11 +1,12 @@
 """The benchmark runs and judges correctly. No test depends on how long anything takes."""
 
 import json
+import xml.etree.ElementTree as ET
 from pathlib import Path
 
 import pytest
 
-from tests.benchmarks import harness, workers, workloads
+from tests.benchmarks import chart, fairness, harness, workers, workloads
 from tests.benchmarks.__main__ import main
 from tests.benchmarks.report import Row, ratio
 from tests.support.releases import LAST_RELEASE
@@ -73,7 +74,7 @@ def test_the_quick_start_is_measured_with_the_readmes_settings_alone():
         except harness.NotRun as reason:
             pytest.skip(str(reason))
 
-    assert [(row.figure > 0, row.at_least) for row in rows] == [(True, 2), (True, 0.95)]
+    assert [(row.figure > 0, row.at_least) for row in rows] == [(True, 0.97), (True, 0.97)]
 
 
 def test_a_fleet_and_a_request_are_measured_with_their_targets():
@@ -85,7 +86,21 @@ def test_a_fleet_and_a_request_are_measured_with_their_targets():
         except harness.NotRun as reason:
             pytest.skip(str(reason))
 
-    assert [(row.figure > 0, row.at_most) for row in rows] == [(True, 4), (True, 0.7)]
+    assert [(row.figure > 0, row.at_most) for row in rows] == [(True, 4), (True, 1 + workloads.NOISE)]
+
+
+def test_quiet_runs_are_measured_beside_floods_and_on_an_idle_worker():
+    with harness.start(0.05) as bench, bench.scope():
+        row = fairness.beside_idle(bench, bench.quick_start())
+
+    assert (row.figure > 0, row.at_most) == (True, 3)
+
+
+def test_the_chart_draws_bars_to_scale():
+    svg = ET.fromstring(chart.bars("a < b", ["ours", "theirs"], {"wait": [0.5, 2]}))
+
+    assert [bar.get("width") for bar in svg.findall("{*}rect[@x]")] == ["55", "220"]
+    assert {"a < b", "500 ms", "2.0 s"} <= set(svg.itertext())
 
 
 def test_each_side_runs_its_own_code():

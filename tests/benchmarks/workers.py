@@ -34,12 +34,12 @@ def measure(bench, client, runs=5000, processes=1):
         for worker in workers:
             worker.send("work", SLOTS // processes)
         # The first fifth is warm-up.
-        starts = sorted(start for start, _ in _read(log, runs, workers[0]))[runs // 5 :]
+        starts = sorted(start for start, _ in read_log(log, runs, workers[0]))[runs // 5 :]
         _wait_for_last_writes(client, workers[0])
         for _ in range(singles):
             client.enqueue_one()
             time.sleep(0.1)  # the workload's pace: each run finds an idle worker
-        waits = [start - sent for start, sent in _read(log, runs + singles, workers[0])[runs:]]
+        waits = [start - sent for start, sent in read_log(log, runs + singles, workers[0])[runs:]]
     return (len(starts) - 1) / (starts[-1] - starts[0]), 1000 * median(waits)
 
 
@@ -48,9 +48,9 @@ def measure_drain(bench, client, enqueue, runs, slots=None):
     runs = bench.size(runs, least=50)
     getattr(client, enqueue)(runs)
     client.vacuum()
-    with _worker(bench, client, slots) as (worker, log):
+    with running_worker(bench, client, slots) as (worker, log):
         # The first fifth is warm-up.
-        times = sorted(moment for moment, _ in _read(log, runs, worker))[runs // 5 :]
+        times = sorted(moment for moment, _ in read_log(log, runs, worker))[runs // 5 :]
         _wait_for_last_writes(client, worker)
     return (len(times) - 1) / (times[-1] - times[0])
 
@@ -72,7 +72,7 @@ def measure_fleet(bench, client, enqueue="enqueue_one", slots=None):
             for _ in range(runs):
                 time.sleep(0.2)  # the workload's pace
                 getattr(client, enqueue)()
-            waits = [start - sent for start, sent in _read(log, runs, fleet[0])]
+            waits = [start - sent for start, sent in read_log(log, runs, fleet[0])]
         # A session reports its last calls when it ends.
         _wait_for_count(connection, _OWN_SESSIONS, 0)
         (claims,) = connection.execute(
@@ -85,7 +85,7 @@ def measure_connections(bench, client):
     """Return samples of a worker's own connections, while some of its tasks last and others come and go."""
     with (
         psycopg.connect(client.environment["BENCH_URL"], autocommit=True) as connection,
-        _worker(bench, client, SLOTS) as (worker, log),
+        running_worker(bench, client, SLOTS) as (worker, log),
         _holding(client, worker, log, NEIGHBOURS),
     ):
         samples = []
@@ -116,7 +116,7 @@ def measure_idle(bench, client):
         worker = bench.beside(client)
         worker.send("work", SLOTS)
         client.enqueue_one()
-        _read(log, 1, worker)
+        read_log(log, 1, worker)
         time.sleep(seconds)  # until the worker has settled
         before = _logged_statements(bench)
         time.sleep(seconds)
@@ -152,13 +152,13 @@ def measure_naps(bench, client, runs):
             connections = max(connections, connection.execute(count, [since]).fetchone()[0])
         _wait_for_last_writes(client, worker)
     # The first fifth is warm-up.
-    ends = sorted(end for end, _ in _read(log, runs, worker))[runs // 5 :]
+    ends = sorted(end for end, _ in read_log(log, runs, worker))[runs // 5 :]
     return (len(ends) - 1) / (ends[-1] - ends[0]), threads, connections
 
 
 def measure_memory(bench, client):
     """Return the megabytes of a worker's processes, once all its threads are busy after a backlog."""
-    with _worker(bench, client, SLOTS) as (worker, log):
+    with running_worker(bench, client, SLOTS) as (worker, log):
         runs = bench.size(1000)
         client.enqueue_backlog(runs)
         _wait_for(log, runs, worker)
@@ -166,11 +166,11 @@ def measure_memory(bench, client):
             return worker.megabytes()
 
 
-def measure_crash(bench, client, *flags):
+def measure_crash(bench, client):
     """Return the seconds from a task's segfault until the last of its neighbours has started again."""
-    with _worker(bench, client, SLOTS, *flags) as (worker, log), _holding(client, worker, log, NEIGHBOURS):
+    with running_worker(bench, client, SLOTS) as (worker, log), _holding(client, worker, log, NEIGHBOURS):
         client.enqueue_segfault()
-        crash, *restarts = (start for start, _ in _read(log, 2 * NEIGHBOURS + 1, worker)[NEIGHBOURS:])
+        crash, *restarts = (start for start, _ in read_log(log, 2 * NEIGHBOURS + 1, worker)[NEIGHBOURS:])
     return max(restarts) - crash
 
 
@@ -184,7 +184,7 @@ def measure_pool(bench, client, *flags):
     client.enqueue_backlog(1)  # so that the client has connected before the worker does
     with psycopg.connect(client.environment["BENCH_URL"], autocommit=True) as connection:
         (since,) = connection.execute("SELECT clock_timestamp()").fetchone()
-        with _worker(bench, client, POOL_SLOTS, *flags) as (worker, log):
+        with running_worker(bench, client, POOL_SLOTS, *flags) as (worker, log):
             _wait_for(log, 1, worker)
             with _holding(client, worker, log, POOL_SLOTS):
                 client.enqueue_backlog(runs)
@@ -195,7 +195,7 @@ def measure_pool(bench, client, *flags):
                 _wait_for(log, runs * tenth // 10, worker)
                 connections = max(connections, connection.execute(count, [since]).fetchone()[0])
     # The first fifth is warm-up.
-    starts = sorted(start for start, _ in _read(log, runs, worker))[runs // 5 :]
+    starts = sorted(start for start, _ in read_log(log, runs, worker))[runs // 5 :]
     return (len(starts) - 1) / (starts[-1] - starts[0]), connections
 
 
@@ -211,7 +211,7 @@ def cpu_per_run(client, worker, task_name, runs):
 
 
 @contextmanager
-def _worker(bench, client, *arguments):
+def running_worker(bench, client, *arguments):
     """Yield a new worker, and the empty log of its starts."""
     log = Path(client.environment["BENCH_STARTS"])
     log.write_text("")
@@ -255,7 +255,7 @@ def _wait_for_last_writes(client, worker):
             time.sleep(0.05)
 
 
-def _read(log, lines, worker):
+def read_log(log, lines, worker):
     """Wait until `lines` tasks have started, and return when each started and when it was enqueued."""
     return [tuple(map(float, line.split())) for line in _wait_for(log, lines, worker).splitlines()]
 

@@ -247,11 +247,11 @@ def snapshot(bench):
 
 def defaults(bench):
     clients = bench.quick_start(), bench.quick_start(released=True)
-    cases = (("one-query tasks", "enqueue_reads", 2000, 0.97), ("no-op runs", "enqueue_backlog", 8000, 0.95))
-    for what, enqueue, runs, target in cases:
+    cases = (("one-query tasks", "enqueue_reads", 2000), ("no-op runs", "enqueue_backlog", 8000))
+    for what, enqueue, runs in cases:
         sides = (partial(workers.measure_drain, bench, client, enqueue, runs) for client in clients)
         new, old = bench.alternate(*sides, rounds=6, warm_up=False)
-        yield ratio(f"{what}, the README's settings", new, LAST_RELEASE, old, "runs/s", at_least=target)
+        yield ratio(f"{what}, the README's settings", new, LAST_RELEASE, old, "runs/s", at_least=0.97)
 
 
 def fleet(bench):

@@ -3,7 +3,8 @@
 Every adapter has `install()`. Those whose workers are measured have `enqueue_backlog(runs)`, `enqueue_one()`
 and `work(slots)`, and a task that calls `record()`. Those with coroutines also have `enqueue_naps(runs)`, for
 a task that awaits `nap()`, and those with Django have `enqueue_reads(runs)`, for one that calls `read_row()`.
-Functions named `time_*` return milliseconds.
+For fairness, `enqueue_flood(tenant, lengths)` sends tasks that log their end, and `enqueue_quiet(tenant)` a
+no-op. Functions named `time_*` return milliseconds.
 """
 
 import asyncio
@@ -20,6 +21,8 @@ from django.conf import settings
 from psycopg.conninfo import conninfo_to_dict
 
 URL = os.environ["BENCH_URL"]
+# What the product does against floods, if anything.
+REMEDY = os.environ.get("BENCH_REMEDY")
 
 
 def ping():
@@ -50,9 +53,9 @@ def hold(gate):
         time.sleep(0.02)
 
 
-async def nap():
-    """Wait 100 ms, and log the end. This is all that a waiting task does."""
-    await asyncio.sleep(0.1)
+async def nap(seconds=0.1):
+    """Wait, and log the end. This is all that a waiting task does."""
+    await asyncio.sleep(seconds)
     record(0)
 
 

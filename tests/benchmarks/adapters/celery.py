@@ -5,7 +5,7 @@ import time
 
 from celery import Celery
 
-from tests.benchmarks.adapters import concurrency_flags, hold, record
+from tests.benchmarks.adapters import REMEDY, concurrency_flags, hold, record
 
 app = Celery(broker=os.environ["BENCH_BROKER"])
 
@@ -18,6 +18,12 @@ def noop(enqueued_at):
 @app.task(name="holding")
 def holding(gate):
     hold(gate)
+
+
+@app.task(name="sleeping")
+def sleeping(seconds):
+    time.sleep(seconds)
+    record(0)
 
 
 def install():
@@ -38,5 +44,15 @@ def enqueue_one():
     noop.delay(time.time())
 
 
-def work(slots):
-    app.worker_main(["worker", *concurrency_flags(slots), "--without-mingle", "--without-gossip"])
+def enqueue_flood(tenant, lengths):
+    for seconds in lengths:
+        sleeping.apply_async([seconds], queue=REMEDY and "long")
+
+
+def enqueue_quiet(tenant):
+    noop.apply_async([time.time()], queue=REMEDY and "short")
+
+
+def work(slots, queue=None):
+    routing = [f"--queues={queue}", f"--hostname={queue}", "--prefetch-multiplier=1"] if queue else []
+    app.worker_main(["worker", *concurrency_flags(slots), *routing, "--without-mingle", "--without-gossip"])

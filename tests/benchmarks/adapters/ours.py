@@ -76,6 +76,12 @@ def lasting(enqueued_at):
 
 
 @task
+def sleeping(seconds):
+    time.sleep(seconds)
+    record(0)
+
+
+@task
 def holding(gate):
     hold(gate)
 
@@ -332,6 +338,16 @@ def enqueue_one():
 
 def enqueue_lasting():
     for_tenant(lasting, "t0").enqueue(time.time())
+
+
+def enqueue_flood(tenant, lengths):
+    with transaction.atomic():
+        for seconds in lengths:
+            for_tenant(sleeping, tenant).enqueue(seconds)
+
+
+def enqueue_quiet(tenant):
+    for_tenant(noop, tenant).enqueue(time.time())
 
 
 def work(slots, *flags):

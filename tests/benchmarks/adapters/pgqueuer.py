@@ -9,7 +9,7 @@ from pgqueuer import PgQueuer
 from pgqueuer.db import AsyncpgDriver
 from pgqueuer.queries import Queries
 
-from tests.benchmarks.adapters import URL, nap, record
+from tests.benchmarks.adapters import REMEDY, URL, nap, record
 
 
 async def _connect():
@@ -30,11 +30,20 @@ def enqueue_backlog(runs):
 
 
 def enqueue_naps(runs):
-    _run(_queries.enqueue(["napping"] * runs, [b"0"] * runs, [0] * runs))
+    _run(_queries.enqueue(["napping"] * runs, [b"0.1"] * runs, [0] * runs))
 
 
 def enqueue_one():
     _run(_queries.enqueue("noop", str(time.time()).encode()))
+
+
+def enqueue_flood(tenant, lengths):
+    payloads = [str(seconds).encode() for seconds in lengths]
+    _run(_queries.enqueue(["napping"] * len(lengths), payloads, [0] * len(lengths)))
+
+
+def enqueue_quiet(tenant):
+    enqueue_one()
 
 
 def work(slots):
@@ -45,9 +54,9 @@ def work(slots):
         async def noop(job):
             record(job.payload.decode())
 
-        @queuer.entrypoint("napping")
+        @queuer.entrypoint("napping", concurrency_limit=slots // 2 if REMEDY else 0)
         async def napping(job):
-            await nap()
+            await nap(float(job.payload))
 
         # Half of the slots is the largest batch that pgqueuer allows.
         await queuer.run(batch_size=min(slots // 2, 100), max_concurrent_tasks=slots)

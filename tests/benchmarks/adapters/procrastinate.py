@@ -4,7 +4,7 @@ import time
 
 from procrastinate import App, PsycopgConnector
 
-from tests.benchmarks.adapters import URL, nap, record
+from tests.benchmarks.adapters import REMEDY, URL, nap, record
 
 app = App(connector=PsycopgConnector(conninfo=URL))
 app.open()
@@ -16,8 +16,8 @@ async def noop(enqueued_at):
 
 
 @app.task(name="napping")
-async def napping():
-    await nap()
+async def napping(**options):
+    await nap(**options)
 
 
 def install():
@@ -36,5 +36,15 @@ def enqueue_one():
     noop.defer(enqueued_at=time.time())
 
 
+def enqueue_flood(tenant, lengths):
+    napping.configure(lock=REMEDY and tenant).batch_defer(*({"seconds": each} for each in lengths))
+
+
+def enqueue_quiet(tenant):
+    noop.configure(lock=REMEDY and tenant).defer(enqueued_at=time.time())
+
+
 def work(slots):
-    app.run_worker(concurrency=slots)
+    # A released lock wakes no worker, and the default interval is five seconds.
+    polling = {"fetch_job_polling_interval": 0.05} if REMEDY else {}
+    app.run_worker(concurrency=slots, **polling)

@@ -67,9 +67,13 @@ else:
 
 # All that tenantfair needs: its backend, and a cap on each customer's runs. The rest is optional.
 TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}
+_share = env("SHARE", default="slots")
 TENANTFAIR = {
     "DEFAULT_MAX_ACTIVE_RUNS": env.int("MAX_ACTIVE_RUNS", default=16),
-    "SHARE": env("SHARE", default="slots"),
+    "SHARE": _share,
+    # A quiet customer starts at once beside ten busy ones.
+    "CONCURRENCY": 20,
+    "RESERVE": 10 if _share == "slots" else 0,
     "PERIODIC": {
         "remind": {
             "task": "example_project.statements.reminders.remind",

@@ -25,7 +25,7 @@ def act(crashes: int, long_seconds: float, server_url: str) -> Iterator[str]:
             "DJANGO_SETTINGS_MODULE": "example_project.demo.settings_crash",
         }
         # Without --preload, each crash would wait for a new interpreter.
-        worker = ("tenantfair_worker", "--preload", "--concurrency=16", "--drain-timeout=0")
+        worker = ("tenantfair_worker", "--preload", "--concurrency=16", "--reserve=1", "--drain-timeout=0")
         with service.running(*worker), service.feeding(long + short) as feed:
             service.wait_until("all_started", len(QUIET))
             service.execute("enqueue_crashes", CRASHING, crashes)

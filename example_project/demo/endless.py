@@ -1,4 +1,4 @@
-"""The demo's fourth act: quiet tenants beside one whose runs never end, with and without the reserve."""
+"""The demo's fourth act: quiet tenants beside several whose runs never end, with and without the reserve."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -8,8 +8,9 @@ from example_project.demo.engines import SLOTS, Job, Site, site
 from tenantfair.quantities import HOUR
 
 # The settings of the quick start.
-THREADS, CAP = 10, 100
-ENDLESS_RUNS, QUIET_TENANTS, QUIET_RUNS = 30, 5, 20
+THREADS, RESERVE, CAP = 20, 10, 100
+ENDLESS_TENANTS, ENDLESS_RUNS = 8, 10
+QUIET_TENANTS, QUIET_RUNS = 5, 20
 _ROW = "   {:12}{:>16}{:>22}{:>16}{:>16}"
 
 
@@ -18,28 +19,31 @@ def act(long_seconds: float, server_url: str) -> Iterator[str]:
     window = 2 * long_seconds
     gap = window / QUIET_RUNS
     yield (
-        f"4. One tenant's {ENDLESS_RUNS} runs never end. Then {QUIET_TENANTS} quiet ones enqueue"
-        f" {QUIET_RUNS} short runs in {window:g} s.\n   {THREADS} threads, slots, a cap of {CAP}.\n"
+        f"4. {ENDLESS_TENANTS} tenants each have {ENDLESS_RUNS} runs that never end. Then {QUIET_TENANTS}"
+        f" quiet ones enqueue {QUIET_RUNS} short runs in {window:g} s.\n"
+        f"   {THREADS} threads, slots, a cap of {CAP}.\n"
     )
-    yield _ROW.format("", "its threads", "quiet runs started", "median wait", "longest wait")
-    jobs = [Job(0, "endless", HOUR)] * ENDLESS_RUNS
+    yield _ROW.format("", "their threads", "quiet runs started", "median wait", "longest wait")
+    # One after another is the worst case: the first tenant borrows all that it can.
+    arrivals = [n * long_seconds / (2 * ENDLESS_TENANTS) for n in range(ENDLESS_TENANTS)]
+    jobs = [Job(at, f"endless-{n}", HOUR) for n, at in enumerate(arrivals) for _ in range(ENDLESS_RUNS)]
     jobs += [Job(long_seconds + n * gap, f"quiet-{n % QUIET_TENANTS}", gap / 4) for n in range(QUIET_RUNS)]
     with ExitStack() as stack:
-        without, default = (
+        without, reserving = (
             stack.enter_context(site(server_url, SLOTS, purpose=purpose, cap=CAP))
             for purpose in ("demo_full", "demo_reserve")
         )
         stack.enter_context(without.working(processes=1, threads=THREADS, reserve=0))
-        stack.enter_context(default.working(processes=1, threads=THREADS))
-        for feed in [stack.enter_context(service.feeding(jobs)) for service in (without, default)]:
+        stack.enter_context(reserving.working(processes=1, threads=THREADS, reserve=RESERVE))
+        for feed in [stack.enter_context(service.feeding(jobs)) for service in (without, reserving)]:
             feed.wait()
-        default.wait_until("jobs_completed", QUIET_RUNS)
-        rows = [_row("--reserve 0", without), _row("the default", default)]
+        reserving.wait_until("jobs_completed", QUIET_RUNS)
+        rows = [_row("--reserve 0", without), _row(f"--reserve {RESERVE}", reserving)]
     yield from rows
 
 
 def _row(name: str, service: Site) -> str:
     started, waits = zip(*service.rows("quiet_waits"), strict=True)
-    held = sum(job.user == "endless" for job in service.jobs())
+    held = sum(job.user.startswith("endless") for job in service.jobs())
     seconds = [f"{'' if all(started) else 'over '}{wait:.2f} s" for wait in (median(waits), max(waits))]
     return _ROW.format(name, f"{held} of {THREADS}", f"{sum(started)} of {len(started)}", *seconds)

@@ -14,7 +14,7 @@ from tenantfair.management.values import integer
 HOST = "127.0.0.1"
 USER = "admin"
 CAP = 4
-WORKER_OPTIONS = ("--concurrency=12", "--worker-id=worker-1")
+WORKER_OPTIONS = ("--worker-id=worker-1",)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -32,7 +32,7 @@ from django.utils.module_loading import import_string
 from tenantfair import frameworks, policy, runs
 from tenantfair.checks import check_settings
 from tenantfair.compat import task_backends
-from tenantfair.exceptions import RunNotFound
+from tenantfair.exceptions import DatabasesUnavailable, RunNotFound
 from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run
 from tenantfair.monitoring import prometheus, read
 from tenantfair.periodic.by_hand import fire_row
@@ -188,7 +188,15 @@ def test_a_block_that_is_not_run_says_why(page: Path) -> None:
 @pytest.mark.parametrize(
     ("header", "seconds"), [("600", 600), ("0", 1), ("Fri, 01 Jan 2100 00:00:00 GMT", 30)]
 )
-def test_the_recipe_for_a_shared_limit_obeys_retry_after(header: str, seconds: int) -> None:
+@pytest.mark.parametrize("is_one_down", [False, True])
+def test_the_recipe_for_a_shared_limit_obeys_retry_after(
+    header: str, seconds: int, is_one_down: bool
+) -> None:
+    def pause_queue(name, until):
+        policy.pause_queue(name, until=until)
+        if is_one_down:
+            raise DatabasesUnavailable(["east"], ["default"])
+
     page = DOCS / "sharing/limits.md"
     with ExitStack() as stack:
         running = Page(page, stack)
@@ -200,7 +208,7 @@ def test_the_recipe_for_a_shared_limit_obeys_retry_after(header: str, seconds: i
             Mock(status_code=429, headers={"Retry-After": header}),
             Mock(status_code=200, text="short"),
         ]
-        recipe["call_model"] = Mock(side_effect=answers)
+        recipe.update(call_model=Mock(side_effect=answers), policy=Mock(pause_queue=pause_queue))
         run_id = runs.enqueue(recipe["summarize"], args=["long"], tenant_id="acme")
 
         began = timezone.now()

@@ -72,8 +72,9 @@ def test_the_demo_shows_its_acts_and_is_certified() -> None:
     assert row(output, "crashing", "# +# +# +#")[:3] == [20, 0, 20]
     assert row(output, "quiet-1", "# +# +#") == [11, 11, 0]
     assert "killed by signal 11 (SIGSEGV)" in output
-    assert row(output, "--reserve 0", "# of # +# of #") == [10, 10, 0, 20]
-    assert row(output, "the default", "# of # +# of #") == [9, 10, 20, 20]
+    assert row(output, "--reserve 0", "# of # +# of #") == [20, 20, 0, 20]
+    held, *others = row(output, "--reserve 10", "# of # +# of #")
+    assert (10 <= held <= 17, others) == (True, [20, 20, 20])
     assert re.search(r"checked [\d,]+ of the [\d,]+ times", output)
     assert "No cap was exceeded" in output
     assert leftovers(demo) == []

@@ -78,7 +78,7 @@ def known_kinds(kinds: object, option: str) -> tuple[str, ...]:
         raise InvalidOption(option, f"{option} is a list of names, not {shown(kinds)}")
     for kind in kinds:
         if kind not in KINDS:
-            raise InvalidOption(option, f"a kind is one of {', '.join(KINDS)}, not {shown(kind)}")
+            raise InvalidOption(option, f"{option}: a kind is one of {', '.join(KINDS)}, not {shown(kind)}")
     return tuple(kinds)
 
 

@@ -206,7 +206,7 @@ def test_a_role_without_rights_works_and_is_told_the_grant_once(monkeypatch, cap
 
 @pytest.mark.parametrize("name", ["0999_later", "0999_later_fits_0998"])
 def test_an_idle_worker_stops_after_a_migration_that_it_does_not_fit(name, caplog, settings):
-    settings.TENANTFAIR = settings.TENANTFAIR | {"SHARE": "slots"}
+    settings.TENANTFAIR = settings.TENANTFAIR | {"SHARE": "slots", "RESERVE": 0}
     recorder, verified = MigrationRecorder(connection), []
     verify = schema.verify
     with pytest.MonkeyPatch.context() as patch, running(worker()) as code:

@@ -76,7 +76,9 @@ def _behind_a_held_cap(figures: Figures, thresholds: Thresholds) -> Iterator[Pro
     waits = [wait for wait in figures.waits() if wait.cause == "at_cap" and wait.wait > most]
     waits.sort(key=lambda wait: wait.since)
     database = Database(figures.using)
-    for queue in dict.fromkeys(wait.queue for wait in waits):
+    # By queue, the age of its youngest run. It spares a statement for each queue that moves.
+    ages = {run.queue_name: run.age for run in figures.running if not run.has_expired} if waits else {}
+    for queue in dict.fromkeys(wait.queue for wait in waits if ages.get(wait.queue or "", most) > most):
         for holder, task in database.rows("queue_holder", {"queue": queue, "age": most}):
             for wait in (wait for wait in waits if wait.queue == queue and wait.scope_key != holder):
                 seconds = wait.wait.total_seconds()

@@ -15,7 +15,7 @@ from tenantfair import policy, runs
 from tenantfair.models import Run
 
 earlier.MANAGE = earlier.MANAGE.replace(earlier.__name__, __name__)
-earlier.FINISHED |= {"limited queue": [0, 1, 2], "paused queue": [3]}
+earlier.FINISHED |= {"limited queue": [1, 2, 3], "paused queue": [3]}
 
 
 @tenantfair.task(timeout="1h")
@@ -27,7 +27,7 @@ def populate():
     """Also leave runs behind a queue's empty bucket and behind its timed pause."""
     policy.limit_queue("calls", rate="1/d", burst=1)
     policy.pause_queue("mail", until=timedelta(days=1))
-    for number in range(3):
+    for number in (1, 2, 3):
         runs.enqueue(call, args=[number], tenant_id="limited queue", queue_name="calls")
     runs.enqueue(call, args=[3], tenant_id="paused queue", queue_name="mail")
     return earlier.populate()

@@ -124,7 +124,8 @@ def end(owner: Owner, *, is_normal: bool) -> None:
     at_work = list(owners.helpers.values()) if is_normal else []
     doomed = _private([child for child in started.children if child.helper not in at_work])
     _kill(doomed, started.older, detached_too=False)
-    _started.pop(owner, None)
+    if not owner.control.is_abandoned:  # or else `kill_all()` follows, and must find the others
+        _started.pop(owner, None)
 
 
 def kill_all() -> None:

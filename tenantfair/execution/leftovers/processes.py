@@ -52,6 +52,8 @@ class _Started:
 
 
 _started: Final[dict[Owner, _Started]] = {}
+# Those of attempts that the worker has given up, whose threads may end just before `kill_all()`.
+_abandoned: Final[list[Child]] = []
 
 
 @contextmanager
@@ -124,13 +126,15 @@ def end(owner: Owner, *, is_normal: bool) -> None:
     at_work = list(owners.helpers.values()) if is_normal else []
     doomed = _private([child for child in started.children if child.helper not in at_work])
     _kill(doomed, started.older, detached_too=False)
-    if not owner.control.is_abandoned:  # or else `kill_all()` follows, and must find the others
-        _started.pop(owner, None)
+    if owner.control.is_abandoned:
+        _abandoned.extend(started.children)
+    _started.pop(owner, None)
 
 
 def kill_all() -> None:
     """Kill the processes of running attempts, and those of earlier ones that are not detached."""
-    _kill([child for owner in list(_started) for child in started_by(owner)], (), detached_too=True)
+    running = [child for owner in list(_started) for child in started_by(owner)]
+    _kill(running + _abandoned, (), detached_too=True)
     if process_table.EXISTS:
         process_table.kill_marked(process_table.MARK_PREFIX, os.getsid(0))
 
@@ -138,6 +142,7 @@ def kill_all() -> None:
 def forget() -> None:
     """Forget all processes, in a forked child."""
     _started.clear()
+    _abandoned.clear()
 
 
 def _private(children: Collection[Child]) -> list[Child]:

@@ -313,7 +313,7 @@ def test_only_a_process_whose_timeout_has_failed_the_attempt_is_killed(
 
 
 def test_the_detached_process_of_an_abandoned_attempt_ends_with_the_worker(make_sleeper, monkeypatch):
-    monkeypatch.setattr(processes, "_started", {})
+    monkeypatch.setattr(processes, "_abandoned", [])
     sleeper, owner = make_sleeper(), Mock(has_ended=False, control=Mock(is_abandoned=True))
     KEPT["handle"] = subprocess.Popen(sleeper.argv, start_new_session=True)
     with processes.starting(owner, KEPT["handle"]):

@@ -127,7 +127,7 @@ def assert_others_lose_nothing(scenario):
 
 @pytest.mark.parametrize("limit", [{"cap": 8}, {"per_minute": 60}], ids=["cap", "rate"])
 def test_a_scarce_limit_takes_no_threads_from_another_queue(limit):
-    work = (Work("a", seconds=5, arrival=9), Work("x", "llm", 12))
+    work = (Work("a"), Work("x", "llm", 30))
     assert_others_lose_nothing(Scenario(work, limits=(Limit("queue", "llm", **limit),)))
 
 
@@ -200,7 +200,7 @@ REWRITES = (naming_all_queues, with_separate_commands, with_groups_of_one, with_
 
 
 def test_naming_all_queues_changes_no_share():
-    work = (Work("a", "llm", ENDLESS, count=6), Work("a", arrival=1), Work("b", arrival=1))
+    work = (Work("a", "llm", ENDLESS, count=6), Work("a", arrival=1), Work("b", "llm", arrival=1))
     scenario = Scenario(work, (Flags(13),), (AMPLE,))
     assert_same_shares(scenario, naming_all_queues(scenario))
 

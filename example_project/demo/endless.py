@@ -19,7 +19,7 @@ def act(long_seconds: float, server_url: str) -> Iterator[str]:
     window = 2 * long_seconds
     gap = window / QUIET_RUNS
     yield (
-        f"4. {ENDLESS_TENANTS} tenants each have {ENDLESS_RUNS} runs that never end. Then {QUIET_TENANTS}"
+        f"4. Each of {ENDLESS_TENANTS} tenants has {ENDLESS_RUNS} runs that never end. Then {QUIET_TENANTS}"
         f" quiet ones enqueue {QUIET_RUNS} short runs in {window:g} s.\n"
         f"   {THREADS} threads, slots, a cap of {CAP}.\n"
     )

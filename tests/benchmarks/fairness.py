@@ -85,7 +85,7 @@ def measure(bench, client, workers, floods):
         for number in range(floods):
             client.enqueue_flood(f"flood{number}", [chance.uniform(0.8, 1.2) for _ in range(each)])
         for number in range(quiet):
-            time.sleep(QUIET_GAP)
+            time.sleep(QUIET_GAP)  # the workload's rate of arrivals
             client.enqueue_quiet(f"quiet{number % QUIET_TENANTS}")
         lines = read_log(log, floods * each + quiet, worker)
     waits = [1000 * (start - enqueued_at) for start, enqueued_at in lines if enqueued_at]

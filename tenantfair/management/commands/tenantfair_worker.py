@@ -350,7 +350,8 @@ def _add_flags(parser: CommandParser) -> None:
         type=integer(0, 999),
         metavar="N",
         help='keep N threads from tenants above their share; needs TENANTFAIR["SHARE"] = "slots"'
-        " (default: RESERVE, or else a tenth of four or more threads, and at least one)",
+        " (default: RESERVE, scaled down if --concurrency leaves no room for it; or else a tenth of four or"
+        " more threads, and at least one)",
     )
     parser.add_argument(
         "--batch",

@@ -22,7 +22,7 @@ def holding(gate):
 
 @app.task(name="sleeping")
 def sleeping(seconds):
-    time.sleep(seconds)
+    time.sleep(seconds)  # stands for a long task, without using the CPU
     record(0)
 
 

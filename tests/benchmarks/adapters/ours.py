@@ -77,7 +77,7 @@ def lasting(enqueued_at):
 
 @task
 def sleeping(seconds):
-    time.sleep(seconds)
+    time.sleep(seconds)  # stands for a long task, without using the CPU
     record(0)
 
 

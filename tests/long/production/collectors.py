@@ -44,6 +44,8 @@ class Collectors:
                 "SENTRY_DSN": f"http://key@127.0.0.1:{http}/1",
                 "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{http}",
                 "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf",
+                # A flood makes about 3,000 spans. By default, OpenTelemetry drops some once 2,048 wait.
+                "OTEL_BSP_MAX_QUEUE_SIZE": "8192",
                 "SERVICE_URL": f"http://127.0.0.1:{http}",
                 "LOG_PORT": str(logs),
             }

@@ -105,8 +105,7 @@ def test_a_request_that_fails_leaves_no_run(shop):
 )
 def test_quiet_tenants_are_served_during_a_flood_of_long_runs(shop, task, flags):
     gate = shop.collected.gates[task]
-    # A run has about 15 spans, and OpenTelemetry drops spans once 2,048 wait for their export.
-    flood = shop.enqueue("noisy", task, task, count=100)
+    flood = shop.enqueue("noisy", task, task, count=200)
     with shop.worker(*flags):
         until(lambda: gate.arrivals, "the flood starts")
 

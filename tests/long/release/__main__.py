@@ -41,7 +41,10 @@ def main(arguments=None, root=ROOT):
         print(f"== {name}", flush=True)
         (passed / name).unlink(missing_ok=True)
         # The caller's variables would narrow the part.
-        if subprocess.call(["make", "-s", "PART=", "ARGS=", "QUICK=", *PARTS[name]], cwd=root) == 0:
+        if (
+            subprocess.call(["make", "-s", "PART=", "ARGS=", "QUICK=", "SECONDS=", *PARTS[name]], cwd=root)
+            == 0
+        ):
             (passed / name).touch()
         else:
             failed.append(name)

@@ -10,6 +10,7 @@ from tests.long.release.__main__ import PARTS, main
 from tests.support.releases import ROOT
 from tests.support.skips import EXPECTED
 
+# The input of an inner pytest run, with one test for each verdict.
 SAMPLE = f"""
 import pytest
 def test_good(): pass

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import psycopg
 import pytest
 from django.core.checks import run_checks
+from django.db import connection
 
 from tenantfair.db import internals
 from tenantfair.worker import Worker
@@ -22,6 +23,9 @@ DOCUMENTED |= {"_base_manager", "_default_manager", "_meta", "_state"}
 
 def test_the_parts_without_a_fallback_exist():
     assert internals.describe_missing() == []
+    # Django sets this one when it connects, which the system check must not do.
+    connection.ensure_connection()
+    assert hasattr(connection, "isolation_level")
 
 
 @pytest.mark.parametrize(

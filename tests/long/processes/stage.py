@@ -99,9 +99,13 @@ class WorkerProcess:
         if self.process.poll() is None:
             is_fault = number in (signal.SIGKILL, signal.SIGSTOP, signal.SIGCONT)
             workers = [pid for pid in children(self.pid) if is_fault and _is_supervised(pid)]
-            for pid in (self.pid, *workers):
+            steps = [(pid, number) for pid in (self.pid, *workers)]
+            if number == signal.SIGKILL:
+                # Neither may see the other die: a worker would drain, and a supervisor would clean up.
+                steps = [(self.pid, signal.SIGSTOP), *reversed(steps)]
+            for step in steps:
                 with suppress(ProcessLookupError):
-                    os.kill(pid, number)
+                    os.kill(*step)
 
     def force(self, number: signal.Signals) -> None:
         """Send the signal until the process ends: one that closely follows the first does not count."""

@@ -81,8 +81,12 @@ _OTHER_COLUMNS: Final = {
         *("batch_id", "completed", "failed", "cancelled", "cancels", "adds_to"),
     ),
     "tenantfair_absorbed": ("id", "xid", "scope_key", "unique_key", "task_path", "run", "keyless_run"),
-    "tenantfair_nudge": ("ring_position", "scope_key", "queue_name"),
-    "tenantfair_alarm": ("ring_position", "scope_key", "due_at", "claimed_at", "is_limited", "recheck_since"),
+    "tenantfair_nudge": ("ring_position", "scope_key", "queue_name", "era"),
+    "tenantfair_alarm": (
+        *("ring_position", "scope_key", "due_at", "claimed_at", "is_limited"),
+        *("recheck_since", "era"),
+    ),
+    "tenantfair_era": ("newest", "open", "began", "carried"),
     "tenantfair_cursor": ("queues", "ring_position", "laps", "lap_end", "turn_used"),
     "tenantfair_roster": (
         *("group_key", "scope_key", "is_queued", "queue_name", "due_at", "ready_at", "reason", "claimed_at"),
@@ -98,6 +102,7 @@ OTHERS: Final = (
     ("index", "tenantfair_alarm_due"),
     ("index", "tenantfair_alarm_recheck"),
     ("index", "tenantfair_alarm_ring"),
+    ("index", "tenantfair_nudge_era"),
     ("index", "tenantfair_nudge_queue"),
     ("index", "tenantfair_nudge_ring"),
     ("index", "tenantfair_pending_xid"),

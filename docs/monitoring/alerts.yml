@@ -102,6 +102,14 @@ groups:
           summary: The server of {{ $labels.database }} may run out of connections.
           description: manage.py tenantfair_health names the limit. Raise it, run fewer threads or use a pooler.
 
+      - alert: TenantfairOldSnapshot
+        expr: max by (database) (tenantfair_warning{kind="old_snapshot"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A long transaction slows the claims of busy tenants on {{ $labels.database }}.
+          description: manage.py tenantfair_health names the session, standby or slot that holds vacuum back.
+
       - alert: TenantfairRunsFailing
         expr: max by (database) (tenantfair_problem{kind=~"runs_failing|failures_rising"}) > 0
         for: 2m

@@ -40,8 +40,13 @@ def sweep(after: int = 0, *, limit: int = SWEEP_SIZE, using: str | None = None) 
     """Wake the parked tenants that could start a run, among the next `limit` after ring position `after`.
 
     There are none unless a write bypassed the triggers. `tenantfair_lost_wakeups_total` counts them.
+    Outside a transaction it also lets claims skip the dead rows that an old snapshot keeps.
     """
-    (row,) = databases.default(using).prepared_rows("sweep", {"after": after, "limit": limit})
-    swept = Swept(*row)
-    metrics.increment("tenantfair_lost_wakeups_total", swept.lost)
-    return swept
+    database = databases.default(using)
+    # Closing an era takes the claim's lock, which the caller's transaction would keep.
+    params = {"after": after, "limit": limit, "own": database.connection.get_autocommit()}
+    ((last, lost, has_older_era),) = database.prepared_rows("sweep", params)
+    metrics.increment("tenantfair_lost_wakeups_total", lost)
+    if has_older_era:
+        database.execute("close_eras")
+    return Swept(last, lost)

@@ -19,6 +19,7 @@ from tenantfair.doctor.kinds import KINDS, MISFITS, UNCLAIMABLE, Severity
 from tenantfair.execution.resolve import UnknownTask, resolve
 from tenantfair.models import Partition, Run
 from tenantfair.monitoring import Figures, Thresholds
+from tenantfair.monitoring.findings import find, snapshots
 from tenantfair.monitoring.findings.workers import stalls
 from tenantfair.policy.options import CONFIGURED
 from tenantfair.runs.capacity import read_capacity
@@ -104,6 +105,7 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
             params = {"most": EXAMPLES, **asdict(limits or Limits())}
             for name in ("doctor_runs", "doctor_scopes", "doctor_moves", "doctor_policy", "doctor_sessions"):
                 observations += database.rows(name, params)
+            observations += _observed("old_snapshot", _old_snapshots(database, params["snapshot_after"]))
             observations += _observed("identity_behind", list(map(str, identities_behind(database))))
             observations += _observed("batch_miscounted", list(map(str, batches.miscounts(database))))
             if UNCLAIMABLE.isdisjoint(kind for kind, _, _ in observations):
@@ -119,6 +121,16 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
     observations += _unknown_tasks(tasks)
     observations += _misplaced_tenants(tenants, database.alias)
     return _report(database, taken_at, observations)
+
+
+def _old_snapshots(database: Database, seconds: float) -> list[str]:
+    """Return what has held vacuum back for `seconds` or for no purpose, and what slows claims at any age."""
+    is_slow = bool(find(Figures(database.alias), kinds=["old_snapshot"]))
+    return [
+        holder.label
+        for place, holder in enumerate(snapshots.holders(database))
+        if holder.is_unused or (holder.seconds or 0) >= seconds or (is_slow and place == 0)
+    ]
 
 
 def _from_workers(database: Database) -> dict[str, list[str]]:

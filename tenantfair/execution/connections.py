@@ -13,7 +13,6 @@ lists the other sessions that are closed.
 from __future__ import annotations
 
 import logging
-import secrets
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -404,10 +403,9 @@ def _has_cursors(session: psycopg.Connection[Any]) -> bool:
 def _restore(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
     """Prepare a session for use after its reset. Return False if it does not answer."""
     zone = time_zone.encode() if time_zone else None
-    seed = repr(secrets.SystemRandom().uniform(-1, 1)).encode()
     try:
         with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
-            _send(session, statement("restore_session").encode(), zone, seed)
+            _send(session, statement("restore_session").encode(), zone)
     except psycopg.Error:
         return False
     return not deadline.expired

@@ -137,6 +137,13 @@ class WorkloadEnvironment:
         finally:
             self.cleanup = outer
 
+    def autovacuum(self):
+        """Turn autovacuum on until the scope ends."""
+        self.cleanup.callback(self._execute, "SELECT pg_reload_conf()")
+        self.cleanup.callback(self._execute, "ALTER SYSTEM RESET autovacuum")
+        self._execute("ALTER SYSTEM SET autovacuum = on")
+        self._execute("SELECT pg_reload_conf()")
+
     def ours(self, *, tenants=100, **settings):
         """Return a client of the working tree on a new database. `settings` are keys of TENANTFAIR."""
         variables = {"BENCH_SETTINGS": json.dumps(settings), "BENCH_TENANTS": str(tenants)}

@@ -8,7 +8,7 @@ from statistics import median
 from typing import NamedTuple
 
 from tenantfair.conf import MAX_CAP
-from tests.benchmarks import fairness, workers
+from tests.benchmarks import ageing, fairness, workers
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 
@@ -164,6 +164,7 @@ def start_redis(bench):
 WORKLOADS = {
     "fairness": lambda bench: fairness.compare(bench, start_redis(bench)),
     "queries": queries,
+    "ageing": ageing.beside_procrastinate,
     "shapes": shapes,
     "throughput": throughput,
     "sharing": sharing,

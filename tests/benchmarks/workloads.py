@@ -4,13 +4,10 @@ Most workloads run the working tree beside the last release. Some also compare i
 """
 
 import sys
-from contextlib import ExitStack
 from functools import partial
 from statistics import median
 
-import psycopg
-
-from tests.benchmarks import workers
+from tests.benchmarks import ageing, workers
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.rivals import start_redis
@@ -118,7 +115,7 @@ def steady(bench):
 def backlog(bench):
     for tenants, who in ((1, "1 tenant"), (2000, "2,000 tenants")):
         sides = [_with_backlog(client, tenants, bench.size(50_000, least=6000)) for client in bench.both()]
-        for demand in (1, 8, 32):
+        for demand in (1, 4, 8, 32):
             times = bench.alternate(*(_claims(client, demand) for client in sides), rounds=20)
             yield _rate_row(f"{who}, demand {demand}", *_rates(times, demand))
 
@@ -211,9 +208,9 @@ def batch(bench):
 def clients(bench):
     def together(claimers):
         for client in claimers:
-            client.send("claim_span", 8, 80 // len(claimers))
+            client.send("claim_span", 4, 80 // len(claimers))
         starts, ends = zip(*(client.receive() for client in claimers), strict=True)
-        return 8 * 80 / (max(ends) - min(starts))
+        return 4 * 80 / (max(ends) - min(starts))
 
     sides = []
     for first in bench.both():
@@ -224,25 +221,13 @@ def clients(bench):
         # Both versions do the same work, because claimed runs pile up in their databases.
         sides += [partial(together, eight[:1]), partial(together, eight)]
     new_one, new_eight, old_one, old_eight = bench.alternate(*sides, rounds=15)
-    yield _rate_row("1 client claims", new_one, old_one)
+    yield _rate_row("1 client claims 4 runs at a time", new_one, old_one)
     yield _rate_row("8 clients claim at once", new_eight, old_eight)
     yield ratio("8 clients claim at once", new_eight, "1 client", new_one, "runs/s")
 
 
 def snapshot(bench):
-    calls = bench.size(320)
-    fresh, *sides = (_with_backlog(each, 1, 32 * calls + 1000) for each in (bench.ours(), *bench.both()))
-    with ExitStack() as snapshots:
-        for client in sides:
-            session = snapshots.enter_context(psycopg.connect(client.environment["BENCH_URL"]))
-            session.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
-            session.execute("SELECT 1")
-        for client in (fresh, *sides):
-            client.time_claims(32, calls)
-        without, new, old = bench.alternate(*(_claims(client, 1) for client in (fresh, *sides)), rounds=10)
-    what = f"1 tenant, {32 * calls:,} runs after an open snapshot"
-    yield _time_row(what, new, old)
-    yield ratio(what, new, "no snapshot", without)
+    return ageing.beside_the_release(bench)
 
 
 def defaults(bench):

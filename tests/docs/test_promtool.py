@@ -50,6 +50,7 @@ INCIDENTS = {
     "TenantfairPeriodicRunsFailing": found("schedule_failing"),
     "TenantfairListenerDown": found("listener_down"),
     "TenantfairConnectionsScarce": found("connections_scarce"),
+    "TenantfairOldSnapshot": found("old_snapshot"),
     "TenantfairRunsFailing": found("runs_failing"),
     "TenantfairRetryLoop": found("retry_loop"),
     "TenantfairRunsAbandoned": found("task_not_runnable"),

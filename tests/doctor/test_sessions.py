@@ -137,7 +137,7 @@ def hold_a_snapshot(standby: Session, slot: str, transaction_id: str) -> None:
     epoch, xmin = divmod(int(transaction_id), 2**32)
     position = standby.pgconn.exec_(b"IDENTIFY_SYSTEM").get_value(0, 2)
     started = standby.pgconn.exec_(
-        b"START_REPLICATION SLOT %b PHYSICAL %b" % (slot.encode(), position or b"")
+        b"START_REPLICATION %b PHYSICAL %b" % ((slot and f"SLOT {slot}").encode(), position or b"")
     )
     assert started.status == ExecStatus.COPY_BOTH, started.error_message
     standby.pgconn.put_copy_data(b"h" + struct.pack("!qIIII", 0, xmin, epoch, 0, 0))

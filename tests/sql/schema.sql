@@ -35,11 +35,12 @@ CREATE TABLE tenantfair_alarm (
     due_at timestamp with time zone,
     claimed_at timestamp with time zone,
     is_limited boolean DEFAULT false NOT NULL,
-    recheck_since timestamp with time zone
+    recheck_since timestamp with time zone,
+    era bigint DEFAULT tenantfair_writing_era() NOT NULL
 ) WITH (autovacuum_vacuum_scale_factor=0.01, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
-CREATE INDEX tenantfair_alarm_claimed ON tenantfair_alarm USING btree (claimed_at) WHERE (claimed_at IS NOT NULL);
-CREATE INDEX tenantfair_alarm_due ON tenantfair_alarm USING btree (due_at) WHERE (due_at IS NOT NULL);
-CREATE INDEX tenantfair_alarm_recheck ON tenantfair_alarm USING btree (recheck_since) WHERE (recheck_since IS NOT NULL);
+CREATE INDEX tenantfair_alarm_claimed ON tenantfair_alarm USING btree (era, claimed_at) WHERE (claimed_at IS NOT NULL);
+CREATE INDEX tenantfair_alarm_due ON tenantfair_alarm USING btree (era, due_at) WHERE (due_at IS NOT NULL);
+CREATE INDEX tenantfair_alarm_recheck ON tenantfair_alarm USING btree (era, recheck_since) WHERE (recheck_since IS NOT NULL);
 CREATE INDEX tenantfair_alarm_ring ON tenantfair_alarm USING btree (ring_position) WITH (deduplicate_items=off) WITH (deduplicate_items=off);
 
 
@@ -110,6 +111,15 @@ CREATE TABLE tenantfair_cursor (
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=200, fillfactor=10);
 
 
+CREATE TABLE tenantfair_era (
+    newest bigint NOT NULL,
+    open bigint[] NOT NULL,
+    began bigint NOT NULL,
+    carried bigint DEFAULT 0 NOT NULL,
+    CONSTRAINT tenantfair_era_pkey PRIMARY KEY (newest)
+) WITH (vacuum_truncate=off);
+
+
 CREATE TABLE tenantfair_failurebucket (
     seconds integer NOT NULL,
     start timestamp with time zone NOT NULL,
@@ -124,9 +134,11 @@ CREATE TABLE tenantfair_failurebucket (
 CREATE TABLE tenantfair_nudge (
     ring_position bigint NOT NULL,
     scope_key text COLLATE "C" NOT NULL,
-    queue_name text DEFAULT ''::text NOT NULL
+    queue_name text DEFAULT ''::text NOT NULL,
+    era bigint DEFAULT tenantfair_writing_era() NOT NULL
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
-CREATE INDEX tenantfair_nudge_queue ON tenantfair_nudge USING btree (queue_name, ring_position) WITH (deduplicate_items=off) WHERE (queue_name IS NOT NULL) WITH (deduplicate_items=off);
+CREATE INDEX tenantfair_nudge_era ON tenantfair_nudge USING btree (era, ring_position) WITH (deduplicate_items=off) WHERE (num_nulls(era) = 0) WITH (deduplicate_items=off);
+CREATE INDEX tenantfair_nudge_queue ON tenantfair_nudge USING btree (era, queue_name, ring_position) WITH (deduplicate_items=off) WHERE (queue_name IS NOT NULL) WITH (deduplicate_items=off);
 CREATE INDEX tenantfair_nudge_ring ON tenantfair_nudge USING btree (ring_position) WITH (deduplicate_items=off) WHERE (ring_position > 0) WITH (deduplicate_items=off);
 
 
@@ -530,10 +542,40 @@ AS $$
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_admission.v2.sql
+-- From tenantfair/sql/claim/tenantfair_admissible_head.v1.sql
+CREATE FUNCTION tenantfair_admissible_head(p_tenant tenantfair_partition,
+        p_policy tenantfair_policy,
+        p_request tenantfair_request,
+        p_limit integer,
+        p_since timestamp with time zone)
+    RETURNS TABLE(heads tenantfair_candidate[])
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+    SELECT ARRAY (
+        SELECT ROW(run.id, run.version, NULL, NULL, run.wake_at, run.is_poison, NULL)::tenantfair_candidate
+        FROM tenantfair_queue_head(p_tenant.scope_key, p_policy, p_request, least(p_limit, own.room)) AS run
+    )
+    FROM (SELECT room FROM tenantfair_admission_since(p_tenant, p_policy, p_request.now, p_since) OFFSET 0) AS own
+    OFFSET 0
+$$;
+
+
+-- From tenantfair/sql/claim/tenantfair_admission.v3.sql
 CREATE FUNCTION tenantfair_admission(p_tenant tenantfair_partition,
         p_policy tenantfair_policy,
         p_now timestamp with time zone)
+    RETURNS TABLE(room integer, opens_at timestamp with time zone, reason text)
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+    SELECT * FROM tenantfair_admission_since(p_tenant, p_policy, p_now, '-infinity')
+$$;
+
+
+-- From tenantfair/sql/claim/tenantfair_admission_since.v1.sql
+CREATE FUNCTION tenantfair_admission_since(p_tenant tenantfair_partition,
+        p_policy tenantfair_policy,
+        p_now timestamp with time zone,
+        p_since timestamp with time zone)
     RETURNS TABLE(room integer, opens_at timestamp with time zone, reason text)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
@@ -541,7 +583,7 @@ AS $$
     FROM (SELECT nullif(coalesce(p_tenant.max_active, p_policy.max_active), 2147483647)) AS own (cap)
     CROSS JOIN LATERAL (
         SELECT own.cap - cardinality(ARRAY (
-            SELECT true FROM tenantfair_admitted(p_tenant.scope_key) LIMIT coalesce(own.cap, 0)
+            SELECT true FROM tenantfair_admitted_since(p_tenant.scope_key, p_since) LIMIT coalesce(own.cap, 0)
         ))
         OFFSET 0
     ) AS slots (free)
@@ -574,13 +616,23 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_admission.v2.sql
+-- From tenantfair/sql/claim/tenantfair_admitted.v3.sql
 CREATE FUNCTION tenantfair_admitted(p_scope text)
+    RETURNS TABLE(queue_name text)
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+    SELECT * FROM tenantfair_admitted_since(p_scope, '-infinity')
+$$;
+
+
+-- From tenantfair/sql/claim/tenantfair_admitted_since.v1.sql
+CREATE FUNCTION tenantfair_admitted_since(p_scope text, p_since timestamp with time zone)
     RETURNS TABLE(queue_name text)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
     SELECT run.queue_name FROM tenantfair_run AS run
     WHERE run.scope_key = p_scope AND run.tenant_admitted_at IS NOT NULL AND run.claim_token IS NOT NULL
+        AND run.claimed_at >= p_since
     UNION ALL
     SELECT run.queue_name FROM tenantfair_run AS run
     WHERE run.scope_key = p_scope AND run.tenant_admitted_at IS NOT NULL AND run.wake_at IS NOT NULL
@@ -781,6 +833,50 @@ BEGIN
         unfinished := coalesce(unfinished, 0) + tenantfair_own_delta(scope);
         RETURN NEXT;
     END LOOP;
+END
+$$;
+
+
+-- From tenantfair/sql/eras/tenantfair_begin_era.v1.sql
+CREATE FUNCTION tenantfair_begin_era()
+    RETURNS boolean
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_seqscan=off
+    SET jit=off
+    SET search_path=<schema>, pg_temp
+AS $$
+DECLARE
+    -- Each open era costs every reader a lookup.
+    c_most CONSTANT integer := 8;
+    c_deleted CONSTANT bigint := (
+        SELECT sum(pg_stat_get_tuples_deleted(relation) + pg_stat_get_xact_tuples_deleted(relation))
+        FROM (VALUES ('tenantfair_nudge'::regclass::oid), ('tenantfair_alarm'::regclass::oid)) AS tables (relation)
+    );
+    v_era  tenantfair_era;
+BEGIN
+    IF NOT tenantfair_may_change_eras() THEN
+        RETURN false;
+    END IF;
+    SELECT * INTO v_era FROM tenantfair_era ORDER BY newest DESC LIMIT 1;
+    IF NOT FOUND THEN
+        -- After a restore of some tables, the rows can be of any era.
+        v_era.open := ARRAY (
+            SELECT era FROM tenantfair_nudge
+            UNION SELECT era FROM tenantfair_alarm WHERE coalesce(due_at, claimed_at) IS NOT NULL
+            UNION VALUES (1), (0)
+            ORDER BY 1 DESC
+        );
+        v_era.newest := v_era.open[1] + 1;
+        INSERT INTO tenantfair_era VALUES (v_era.newest, pg_catalog.array_prepend(v_era.newest, v_era.open), c_deleted);
+    -- After a crash, the server's statistics start again at zero.
+    ELSIF abs(c_deleted - v_era.began) >= 100 + v_era.carried AND pg_catalog.cardinality(v_era.open) < c_most THEN
+        UPDATE tenantfair_era
+        SET newest = newest + 1, open = pg_catalog.array_prepend(newest + 1, open), began = c_deleted, carried = 0
+        WHERE newest = v_era.newest;
+    ELSE
+        RETURN pg_catalog.cardinality(v_era.open) > 2;
+    END IF;
+    RETURN true;
 END
 $$;
 
@@ -1012,6 +1108,70 @@ END
 $$;
 
 
+-- From tenantfair/sql/eras/tenantfair_close_eras.v1.sql
+CREATE FUNCTION tenantfair_close_eras()
+    RETURNS void
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_bitmapscan=off
+    SET enable_seqscan=off
+    SET jit=off
+    SET lock_timeout=250ms
+    SET plan_cache_mode=force_generic_plan
+    SET search_path=<schema>, pg_temp
+AS $$
+DECLARE
+    c_table  CONSTANT oid := 'tenantfair_era'::regclass::oid;
+    -- Claims wait for this call. The next sweep goes on where it stops.
+    c_most   CONSTANT integer := 2048;
+    v_era    tenantfair_era;
+    v_old    bigint;
+    v_rows   tid[];
+    v_left   integer := c_most;
+BEGIN
+    IF NOT tenantfair_may_change_eras() THEN
+        RETURN;
+    END IF;
+    SELECT * INTO v_era FROM tenantfair_era ORDER BY newest DESC LIMIT 1;
+    FOREACH v_old IN ARRAY coalesce(v_era.open[2:], '{}') LOOP
+        CONTINUE WHEN v_old = 0
+            OR v_old::text = current_setting('tenantfair.era_' || c_table::text, true)
+            OR NOT pg_try_advisory_xact_lock(c_table::integer, (v_old % 2147483648)::integer);
+        -- The lock of tenantfair_lock_policy: a claim must not park rows that are being moved.
+        PERFORM pg_advisory_xact_lock(8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint);
+
+        -- A bulk of timers goes to era 0 once, and is not carried from era to era until it is due.
+        v_rows := ARRAY (
+            SELECT ctid FROM tenantfair_alarm WHERE era = v_old AND due_at > statement_timestamp() + interval '1 minute'
+            ORDER BY due_at DESC LIMIT c_most
+        );
+        IF pg_catalog.cardinality(v_rows) = c_most THEN
+            UPDATE tenantfair_alarm SET era = 0 WHERE ctid = ANY (v_rows);
+            EXIT;
+        END IF;
+
+        v_rows := ARRAY (SELECT ctid FROM tenantfair_nudge WHERE era = v_old AND pg_catalog.num_nulls(era) = 0 LIMIT v_left);
+        UPDATE tenantfair_nudge SET era = v_era.newest WHERE ctid = ANY (v_rows);
+        v_left := v_left - pg_catalog.cardinality(v_rows);
+        v_rows := ARRAY (
+            SELECT ctid FROM tenantfair_alarm WHERE era = v_old AND due_at IS NOT NULL
+            UNION ALL
+            SELECT ctid FROM tenantfair_alarm WHERE era = v_old AND claimed_at IS NOT NULL AND due_at IS NULL
+            LIMIT v_left
+        );
+        UPDATE tenantfair_alarm SET era = v_era.newest WHERE ctid = ANY (v_rows);
+        v_left := v_left - pg_catalog.cardinality(v_rows);
+        EXIT WHEN v_left = 0;
+        v_era.open := pg_catalog.array_remove(v_era.open, v_old);
+    END LOOP;
+    UPDATE tenantfair_era SET open = v_era.open, carried = carried + c_most - v_left
+    WHERE newest = v_era.newest AND (v_left < c_most OR pg_catalog.cardinality(open) > pg_catalog.cardinality(v_era.open));
+EXCEPTION WHEN lock_not_available THEN
+    -- The next sweep tries again.
+    RETURN;
+END
+$$;
+
+
 -- From tenantfair/sql/queues/tenantfair_contenders.v1.sql
 CREATE FUNCTION tenantfair_contenders(p_sets text[],
         p_most integer,
@@ -1187,7 +1347,7 @@ END
 $$;
 
 
--- From tenantfair/sql/parking/tenantfair_park.v2.sql
+-- From tenantfair/sql/parking/tenantfair_drop_timers.v3.sql
 CREATE FUNCTION tenantfair_drop_timers(p_now timestamp with time zone)
     RETURNS void
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
@@ -1199,7 +1359,7 @@ DECLARE
 BEGIN
     FOR v_row IN
         SELECT alarm.ctid, is_needless FROM tenantfair_alarm AS alarm, tenantfair_needless(ring_position, scope_key)
-        WHERE due_at > 'epoch' AND due_at <= p_now ORDER BY due_at LIMIT 8192
+        WHERE era = ANY (tenantfair_eras()) AND due_at > 'epoch' AND due_at <= p_now ORDER BY era, due_at LIMIT 8192
     LOOP
         IF v_row.is_needless THEN
             v_needless := v_needless || v_row.ctid;
@@ -1213,18 +1373,34 @@ END
 $$;
 
 
--- From tenantfair/sql/parking/tenantfair_park.v2.sql
+-- From tenantfair/sql/parking/tenantfair_due_alarms.v3.sql
 CREATE FUNCTION tenantfair_due_alarms(p_now timestamp with time zone,
         p_expired_before timestamp with time zone,
         p_limit integer)
     RETURNS SETOF tenantfair_alarm
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
-    (SELECT * FROM tenantfair_alarm WHERE due_at > 'epoch' AND due_at <= p_now ORDER BY due_at LIMIT p_limit)
+    WITH open (era) AS (SELECT unnest(tenantfair_eras()))
+    (
+        SELECT alarm.* FROM open CROSS JOIN LATERAL (
+            SELECT * FROM tenantfair_alarm WHERE era = open.era AND due_at > 'epoch' AND due_at <= p_now ORDER BY due_at LIMIT p_limit
+        ) AS alarm
+        ORDER BY due_at LIMIT p_limit
+    )
     UNION ALL
-    (SELECT * FROM tenantfair_alarm WHERE claimed_at < p_expired_before ORDER BY claimed_at LIMIT p_limit)
+    (
+        SELECT alarm.* FROM open CROSS JOIN LATERAL (
+            SELECT * FROM tenantfair_alarm WHERE era = open.era AND claimed_at < p_expired_before ORDER BY claimed_at LIMIT p_limit
+        ) AS alarm
+        ORDER BY claimed_at LIMIT p_limit
+    )
     UNION ALL
-    (SELECT * FROM tenantfair_alarm WHERE recheck_since IS NOT NULL ORDER BY recheck_since LIMIT p_limit)
+    (
+        SELECT alarm.* FROM open CROSS JOIN LATERAL (
+            SELECT * FROM tenantfair_alarm WHERE era = open.era AND recheck_since IS NOT NULL ORDER BY recheck_since LIMIT p_limit
+        ) AS alarm
+        ORDER BY recheck_since LIMIT p_limit
+    )
 $$;
 
 
@@ -1303,6 +1479,19 @@ BEGIN
         );
     END IF;
     RETURN true;
+END
+$$;
+
+
+-- From tenantfair/sql/eras/tenantfair_eras.v1.sql
+CREATE FUNCTION tenantfair_eras()
+    RETURNS bigint[]
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp
+AS $$
+BEGIN
+    RETURN coalesce((SELECT open FROM tenantfair_era ORDER BY newest DESC LIMIT 1), '{1,0}');
 END
 $$;
 
@@ -1407,7 +1596,7 @@ END
 $$;
 
 
--- From tenantfair/sql/parking/tenantfair_idle.v2.sql
+-- From tenantfair/sql/parking/tenantfair_find_lost.v3.sql
 CREATE FUNCTION tenantfair_find_lost(p_now timestamp with time zone,
         p_after bigint,
         p_limit integer,
@@ -1429,6 +1618,7 @@ DECLARE
         (SELECT policy FROM tenantfair_policy AS policy WHERE policy.id = 1 AND policy.admission_mode = 'tenant_fair');
     c_cutoff CONSTANT timestamptz :=
         tenantfair_cutoff(c_policy.lease_recovery, p_now - make_interval(secs => c_policy.lease_seconds));
+    c_eras   CONSTANT bigint[] := tenantfair_eras();
 BEGIN
     WITH stretch AS MATERIALIZED (
         SELECT ring_position, scope_key FROM tenantfair_schedule
@@ -1458,13 +1648,13 @@ BEGIN
                     WHERE (turn.tenant).group_key IS NOT NULL
                     OFFSET 0
                 ) AS work
-                WHERE work.ready_at <= p_now AND turn.ring_position
-                    IS DISTINCT FROM tenantfair_next_in_queues(turn.ring_position - 1, ARRAY[work.queue_name])
+                WHERE work.ready_at <= p_now
+                    AND tenantfair_next_nudged(turn.ring_position - 1, turn.ring_position, ARRAY[work.queue_name], c_eras) IS NULL
                 LIMIT 1
             ) AND (
                 SELECT true
                 FROM (SELECT * FROM tenantfair_alarm WHERE ring_position = turn.ring_position OFFSET 0) AS alarm
-                WHERE alarm.due_at <= p_now OR alarm.claimed_at < c_cutoff
+                WHERE alarm.era = ANY (c_eras) AND (alarm.due_at <= p_now OR alarm.claimed_at < c_cutoff)
                 LIMIT 1
             ) IS NULL
             UNION
@@ -1480,7 +1670,7 @@ BEGIN
             EXCEPT
             SELECT unnest(ARRAY[turn.scope_key, written.scope_key])
             FROM (
-                SELECT ring_position, scope_key FROM tenantfair_nudge WHERE ring_position > 0
+                SELECT ring_position, scope_key FROM tenantfair_nudge WHERE era = ANY (c_eras) AND num_nulls(era) = 0
                 UNION
                 SELECT ring_position, scope_key FROM tenantfair_due_alarms(p_now, c_cutoff, NULL)
             ) AS written
@@ -2276,30 +2466,42 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_queue_head.v1.sql
-CREATE FUNCTION tenantfair_lanes(p_scope text)
-    RETURNS TABLE(queue_name text, priority smallint, wake_at timestamp with time zone)
+-- From tenantfair/sql/claim/tenantfair_lane_heads.v1.sql
+CREATE FUNCTION tenantfair_lane_heads(p_scope text)
+    RETURNS TABLE(queue_name text,
+        priority smallint,
+        wake_at timestamp with time zone,
+        id bigint)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
     WITH RECURSIVE lane AS (
         (
-            SELECT run.queue_name, run.priority, run.wake_at FROM tenantfair_run AS run
+            SELECT run.queue_name, run.priority, run.wake_at, run.id FROM tenantfair_run AS run
             WHERE run.scope_key = p_scope AND run.wake_at IS NOT NULL AND num_nulls(run.tenant_admitted_at) = 1
-            ORDER BY run.queue_name, run.priority, run.wake_at
+            ORDER BY run.queue_name, run.priority, run.wake_at, run.id
             LIMIT 1
         )
         UNION ALL
         SELECT next.*
         FROM lane
         CROSS JOIN LATERAL (
-            SELECT run.queue_name, run.priority, run.wake_at FROM tenantfair_run AS run
+            SELECT run.queue_name, run.priority, run.wake_at, run.id FROM tenantfair_run AS run
             WHERE run.scope_key = p_scope AND run.wake_at IS NOT NULL AND num_nulls(run.tenant_admitted_at) = 1
                 AND (run.queue_name, run.priority) > (lane.queue_name, lane.priority)
-            ORDER BY run.queue_name, run.priority, run.wake_at
+            ORDER BY run.queue_name, run.priority, run.wake_at, run.id
             LIMIT 1
         ) AS next
     )
     SELECT * FROM lane
+$$;
+
+
+-- From tenantfair/sql/claim/tenantfair_lanes.v2.sql
+CREATE FUNCTION tenantfair_lanes(p_scope text)
+    RETURNS TABLE(queue_name text, priority smallint, wake_at timestamp with time zone)
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+    SELECT lane.queue_name, lane.priority, lane.wake_at FROM tenantfair_lane_heads(p_scope) AS lane
 $$;
 
 
@@ -2509,6 +2711,7 @@ AS $$
     SELECT run.queue_name FROM tenantfair_run AS run
     WHERE run.scope_key = p_scope AND run.claim_token IS NOT NULL AND run.claimed_at >= p_request.expired_before
         AND (p_request.queues IS NULL OR p_request.queues && ARRAY[run.queue_name::text, E'\t' || run.queue_name, ''])
+    ORDER BY run.claimed_at DESC
 $$;
 
 
@@ -2700,6 +2903,22 @@ END
 $$;
 
 
+-- From tenantfair/sql/eras/tenantfair_may_change_eras.v1.sql
+CREATE FUNCTION tenantfair_may_change_eras()
+    RETURNS boolean
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+    SET search_path=<schema>, pg_temp
+AS $$
+DECLARE
+    c_caller CONSTANT name := coalesce(nullif(current_setting('role'), 'none')::name, session_user);
+BEGIN
+    RETURN current_setting('transaction_isolation') = 'read committed'
+        AND has_table_privilege(c_caller, 'tenantfair_nudge'::regclass::oid, 'DELETE'::text)
+        AND pg_try_advisory_xact_lock('tenantfair_era'::regclass::oid::integer, -1);
+END
+$$;
+
+
 -- From tenantfair/sql/claim/tenantfair_rotation.v2.sql
 CREATE FUNCTION tenantfair_member_turn(p_member tenantfair_partition, p_queues text[])
     RETURNS bigint
@@ -2757,7 +2976,21 @@ END
 $$;
 
 
--- From tenantfair/sql/parking/tenantfair_next_claim_at.v3.sql
+-- From tenantfair/sql/parking/tenantfair_next_alarm.v1.sql
+CREATE FUNCTION tenantfair_next_alarm(p_now timestamp with time zone)
+    RETURNS timestamp with time zone
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+BEGIN
+    RETURN (
+        SELECT min((SELECT due_at FROM tenantfair_alarm WHERE era = open.era AND due_at > p_now ORDER BY due_at LIMIT 1))
+        FROM unnest(tenantfair_eras()) AS open (era)
+    );
+END
+$$;
+
+
+-- From tenantfair/sql/parking/tenantfair_next_claim_at.v4.sql
 CREATE FUNCTION tenantfair_next_claim_at(p_now timestamp with time zone, p_queues text[])
     RETURNS timestamp with time zone
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
@@ -2776,6 +3009,7 @@ DECLARE
         (SELECT policy FROM tenantfair_policy AS policy WHERE policy.id >= 1 ORDER BY policy.id DESC LIMIT 1);
     c_cutoff CONSTANT timestamptz :=
         tenantfair_cutoff(c_policy.lease_recovery, p_now - make_interval(secs => c_policy.lease_seconds));
+    c_eras   CONSTANT bigint[] := tenantfair_eras();
     v_named text[];
     v_scope text;
     v_next  timestamptz;
@@ -2810,9 +3044,13 @@ BEGIN
     END IF;
 
     v_named := ARRAY (
-        (SELECT scope_key FROM tenantfair_nudge WHERE v_open IS NULL AND ring_position > 0 ORDER BY ring_position LIMIT c_most)
+        (SELECT scope_key FROM tenantfair_nudge WHERE v_open IS NULL AND era = ANY (c_eras) AND num_nulls(era) = 0 LIMIT c_most)
         UNION ALL
-        (SELECT scope_key FROM tenantfair_nudge WHERE v_open IS NOT NULL AND queue_name = ANY (v_open || ''::text) LIMIT c_most)
+        (
+            SELECT scope_key FROM unnest(c_eras) AS open (era) CROSS JOIN unnest(v_open || ''::text) AS queue (name)
+            CROSS JOIN LATERAL (SELECT scope_key FROM tenantfair_nudge WHERE era = open.era AND queue_name = queue.name OFFSET 0) AS nudge
+            WHERE v_open IS NOT NULL LIMIT c_most
+        )
         UNION ALL
         SELECT scope_key FROM tenantfair_due_alarms(p_now, c_cutoff, c_most)
     );
@@ -2828,27 +3066,53 @@ BEGIN
             RETURN v_next;
         END IF;
     END LOOP;
-    RETURN nullif(
-        least(v_next, (SELECT due_at FROM tenantfair_alarm WHERE due_at > p_now ORDER BY due_at LIMIT 1)), 'infinity'
-    );
+    RETURN nullif(least(v_next, tenantfair_next_alarm(p_now)), 'infinity');
 END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_plan_turns.v2.sql
+-- From tenantfair/sql/claim/tenantfair_next_in_queues.v3.sql
 CREATE FUNCTION tenantfair_next_in_queues(p_after bigint, p_queues text[])
     RETURNS bigint
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
 BEGIN
-    RETURN (
-        SELECT min((
-            SELECT nudge.ring_position FROM tenantfair_nudge AS nudge
-            WHERE nudge.queue_name = queue.name AND nudge.ring_position > p_after
-            ORDER BY nudge.ring_position LIMIT 1
-        ))
-        FROM unnest(p_queues || ''::text) AS queue (name)
-    );
+    RETURN tenantfair_next_nudged(p_after, 9223372036854775807, coalesce(p_queues, '{}'), tenantfair_eras());
+END
+$$;
+
+
+-- From tenantfair/sql/claim/tenantfair_next_nudged.v1.sql
+CREATE FUNCTION tenantfair_next_nudged(p_after bigint, p_until bigint, p_queues text[], p_eras bigint[])
+    RETURNS bigint
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+AS $$
+DECLARE
+    v_era   bigint;
+    v_queue text;
+    v_found bigint;
+    v_next  bigint;
+BEGIN
+    FOREACH v_era IN ARRAY p_eras LOOP
+        FOREACH v_queue IN ARRAY ''::text || p_queues LOOP
+            IF p_queues IS NULL THEN
+                SELECT ring_position INTO v_found FROM tenantfair_nudge
+                WHERE era = v_era AND num_nulls(era) = 0 AND ring_position > p_after AND ring_position <= p_until
+                ORDER BY ring_position LIMIT 1;
+            ELSE
+                SELECT ring_position INTO v_found FROM tenantfair_nudge
+                WHERE era = v_era AND queue_name = v_queue AND ring_position > p_after AND ring_position <= p_until
+                ORDER BY ring_position LIMIT 1;
+            END IF;
+            IF v_found = p_after + 1 THEN
+                RETURN v_found;
+            ELSIF FOUND THEN
+                v_next := v_found;
+                p_until := v_found - 1;
+            END IF;
+        END LOOP;
+    END LOOP;
+    RETURN v_next;
 END
 $$;
 
@@ -2925,17 +3189,23 @@ END
 $$;
 
 
--- From tenantfair/sql/queues/tenantfair_nudged_queues.v1.sql
+-- From tenantfair/sql/queues/tenantfair_nudged_queues.v2.sql
 CREATE FUNCTION tenantfair_nudged_queues(p_except jsonb)
     RETURNS text[]
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
 DECLARE
+    c_eras   CONSTANT bigint[] := tenantfair_eras();
     v_queue  text := '';
     v_queues text[] := '{}';
 BEGIN
     LOOP
-        v_queue := (SELECT queue_name FROM tenantfair_nudge WHERE queue_name > v_queue ORDER BY queue_name LIMIT 1);
+        v_queue := (
+            SELECT min((
+                SELECT queue_name FROM tenantfair_nudge WHERE era = open.era AND queue_name > v_queue ORDER BY queue_name LIMIT 1
+            ))
+            FROM unnest(c_eras) AS open (era)
+        );
         EXIT WHEN v_queue IS NULL;
         CONTINUE WHEN p_except ? v_queue;
         v_queues := v_queues || v_queue;
@@ -3272,7 +3542,7 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_pick_runs.v2.sql
+-- From tenantfair/sql/claim/tenantfair_pick_runs.v3.sql
 CREATE FUNCTION tenantfair_pick_runs(p_plan tenantfair_plan,
         p_demand integer,
         p_policy tenantfair_policy,
@@ -3281,35 +3551,54 @@ CREATE FUNCTION tenantfair_pick_runs(p_plan tenantfair_plan,
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
 DECLARE
+    c_kept     CONSTANT jsonb := nullif(current_setting('tenantfair.kept', true), '')::jsonb;
+    v_kept     jsonb;
+    v_spare    integer := 0;
+    v_share    integer;
+    v_setting  text;
     -- A cursor is read row by row, so nothing is counted or locked once the demand is filled. Its nested loops keep
     -- the order of the visits and of each visit's candidates.
     tenantfair_candidates NO SCROLL CURSOR FOR
         SELECT
             visit.ordinality::integer AS visit,
             own.is_group,
+            CASE WHEN v_spare > 0 THEN own.heads[own.share + 1:] END AS rest,
             candidate.*,
             held.*
         FROM unnest(p_plan.visits) WITH ORDINALITY AS visit
         CROSS JOIN LATERAL (
             SELECT
                 part AS tenant,
-                least(p_plan.shares[visit.ordinality], p_demand) AS share,
+                wanted.share,
                 part.group_key IS NOT NULL AS is_group,
-                part.group_key IS NULL AND NOT EXISTS (
-                    SELECT FROM tenantfair_restartable(part.scope_key, p_request.now, p_request.expired_before)
-                ) AS is_queue_alone
+                -- Null unless the tenant has only queued runs to start. One more than the share shows whether it is spent.
+                CASE
+                    WHEN part.group_key IS NOT NULL THEN NULL
+                    WHEN jsonb_array_length(c_kept -> part.scope_key) > wanted.share THEN ARRAY (
+                        SELECT jsonb_populate_recordset(NULL::tenantfair_candidate, c_kept -> part.scope_key)
+                    )
+                    WHEN NOT EXISTS (SELECT FROM tenantfair_restartable(part.scope_key, p_request.now, p_request.expired_before))
+                    THEN (
+                        SELECT heads FROM tenantfair_admissible_head(
+                            part, p_policy, p_request, wanted.share + 1 + v_spare, p_request.expired_before
+                        )
+                    )
+                END AS heads
             FROM tenantfair_partition AS part
+            CROSS JOIN (SELECT least(p_plan.shares[visit.ordinality], p_demand)) AS wanted (share)
             WHERE part.ctid = visit.partition
             OFFSET 0
         ) AS own
         CROSS JOIN LATERAL (
-            SELECT * FROM tenantfair_queued_candidates(own.tenant, visit.partition, p_policy, p_request, own.share)
-            WHERE own.is_queue_alone
+            SELECT
+                id, version, visit.partition, 'queued_ready' AS work_class, eligible_at, is_poison,
+                cardinality(own.heads) AS room
+            FROM unnest(own.heads[:own.share])
             UNION ALL
             SELECT * FROM tenantfair_tenant_candidates(
                 own.tenant, visit.partition, p_policy, p_request, own.share, own.share
             )
-            WHERE NOT own.is_queue_alone AND NOT own.is_group
+            WHERE own.heads IS NULL AND NOT own.is_group
             UNION ALL
             SELECT * FROM tenantfair_group_candidates(own.tenant, p_policy, p_request, own.share)
             WHERE own.is_group
@@ -3329,7 +3618,15 @@ DECLARE
     v_misses   text[];
     v_served   tid[];
     v_blocked  tid[];
+    v_has_poison boolean := false;
 BEGIN
+    -- With many visits, most of what is kept would not be lent.
+    IF p_plan.is_whole AND p_policy.share = 'slots' AND cardinality(p_plan.shares) * p_demand <= 128 THEN
+        v_spare := p_demand;
+        FOREACH v_share IN ARRAY p_plan.shares LOOP
+            v_spare := greatest(0, v_spare - v_share);
+        END LOOP;
+    END IF;
     FOR v_run IN tenantfair_candidates LOOP
         v_visit := v_run.visit;
         CONTINUE WHEN v_granted[v_visit] = p_plan.shares[v_visit]
@@ -3367,7 +3664,16 @@ BEGIN
             v_visit, v_granted[v_visit], v_run.version, v_run.partition, v_run.work_class, v_run.eligible_at, v_run.is_poison
         )::tenantfair_pick;
         EXIT WHEN cardinality(v_picks) = p_demand;
+        IF v_run.is_poison THEN
+            -- Poison uses no slot, so the runs after it have more room than was read.
+            v_has_poison := true;
+        ELSIF cardinality(v_run.rest) > 0 AND v_granted[v_visit] = p_plan.shares[v_visit] AND NOT v_has_poison THEN
+            v_kept[(p_plan.visits[v_visit]).scope_key] := to_jsonb(v_run.rest);
+        END IF;
     END LOOP;
+    IF coalesce(c_kept, v_kept) IS NOT NULL THEN
+        v_setting := set_config('tenantfair.kept', coalesce(v_kept::text, ''), true);
+    END IF;
     RETURN ROW(
         v_picks, CASE cardinality(v_picks) WHEN p_demand THEN v_visit ELSE cardinality(p_plan.visits) END,
         v_granted, v_is_spent, v_misses, v_served
@@ -3664,7 +3970,7 @@ END
 $$;
 
 
--- From tenantfair/sql/queues/tenantfair_queue_has_work.v1.sql
+-- From tenantfair/sql/queues/tenantfair_queue_has_work.v2.sql
 CREATE FUNCTION tenantfair_queue_has_work(p_queue text, p_policy tenantfair_policy, p_request tenantfair_request)
     RETURNS boolean
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
@@ -3683,13 +3989,15 @@ BEGIN
     END IF;
     PERFORM tenantfair_park(ARRAY (SELECT DISTINCT unnest(c_positions)), p_policy, p_request.now, p_request.expired_before);
     -- Parking itself names no queue for work that it has not read, as in a large group.
-    RETURN EXISTS (SELECT FROM tenantfair_nudge WHERE queue_name = p_queue)
-        OR EXISTS (SELECT FROM tenantfair_nudge WHERE queue_name = '' AND xmin = pg_current_xact_id()::xid);
+    RETURN EXISTS (SELECT FROM tenantfair_nudge WHERE era = ANY (tenantfair_eras()) AND queue_name = p_queue)
+        OR EXISTS (
+            SELECT FROM tenantfair_nudge WHERE era = ANY (tenantfair_eras()) AND queue_name = '' AND xmin = pg_current_xact_id()::xid
+        );
 END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_queue_head.v2.sql
+-- From tenantfair/sql/claim/tenantfair_queue_head.v3.sql
 CREATE FUNCTION tenantfair_queue_head(p_scope text,
         p_policy tenantfair_policy,
         p_request tenantfair_request,
@@ -3711,7 +4019,7 @@ AS $$
             ) AS place_in_queue
         FROM (
             SELECT lane.*, tenantfair_queue_room(p_scope, lane.queue_name, p_policy) AS room
-            FROM tenantfair_lanes(p_scope) AS lane
+            FROM tenantfair_lane_heads(p_scope) AS lane
             WHERE lane.wake_at <= p_request.now
                 AND coalesce(lane.queue_name = ANY (p_request.queues), NOT p_policy.queue_limits ? lane.queue_name)
             OFFSET 0
@@ -3720,6 +4028,8 @@ AS $$
             SELECT run.id, run.ctid AS version, run.wake_at, run.claim_attempts FROM tenantfair_run AS run
             WHERE run.scope_key = p_scope AND run.queue_name = lane.queue_name AND run.priority = lane.priority
                 AND run.wake_at <= p_request.now AND num_nulls(run.tenant_admitted_at) = 1
+                -- Skips the dead entries that finding the lane has read.
+                AND (run.wake_at, run.id) >= (lane.wake_at, lane.id)
             ORDER BY run.wake_at, run.id
             LIMIT least(p_limit, lane.room)
         ) AS run
@@ -3816,7 +4126,7 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_candidates.v2.sql
+-- From tenantfair/sql/claim/tenantfair_queued_candidates.v3.sql
 CREATE FUNCTION tenantfair_queued_candidates(p_tenant tenantfair_partition,
         p_partition tid,
         p_policy tenantfair_policy,
@@ -3826,14 +4136,7 @@ CREATE FUNCTION tenantfair_queued_candidates(p_tenant tenantfair_partition,
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
     SELECT head.id, head.version, p_partition, 'queued_ready', head.eligible_at, head.is_poison, cardinality(queue.heads)
-    FROM (
-        SELECT ARRAY (
-            SELECT ROW(run.id, run.version, NULL, NULL, run.wake_at, run.is_poison, NULL)::tenantfair_candidate
-            FROM tenantfair_queue_head(p_tenant.scope_key, p_policy, p_request, least(p_share + 1, own.room)) AS run
-        )
-        FROM (SELECT room FROM tenantfair_admission(p_tenant, p_policy, p_request.now) OFFSET 0) AS own
-        OFFSET 0
-    ) AS queue (heads)
+    FROM tenantfair_admissible_head(p_tenant, p_policy, p_request, p_share + 1, '-infinity') AS queue
     CROSS JOIN unnest(queue.heads[:p_share]) AS head
 $$;
 
@@ -3997,30 +4300,23 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_plan_turns.v2.sql
+-- From tenantfair/sql/claim/tenantfair_ring.v3.sql
 CREATE FUNCTION tenantfair_ring(p_after bigint, p_until bigint, p_queues text[])
     RETURNS TABLE(ring_position bigint)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER
 AS $$
-    WITH RECURSIVE walk (ring_position) AS (
-        SELECT p_after
+    WITH RECURSIVE walk (ring_position, eras) AS (
+        SELECT p_after, tenantfair_eras()
         UNION ALL
-        SELECT CASE
-            WHEN p_queues IS NULL THEN (
-                SELECT nudge.ring_position FROM tenantfair_nudge AS nudge
-                WHERE nudge.ring_position > 0 AND nudge.ring_position > walk.ring_position
-                ORDER BY nudge.ring_position LIMIT 1
-            )
-            ELSE tenantfair_next_in_queues(walk.ring_position, p_queues)
-        END
+        SELECT tenantfair_next_nudged(walk.ring_position, p_until, p_queues, walk.eras), walk.eras
         FROM walk
         WHERE walk.ring_position < p_until
     )
-    SELECT walk.ring_position FROM walk WHERE walk.ring_position > p_after AND walk.ring_position <= p_until
+    SELECT walk.ring_position FROM walk WHERE walk.ring_position > p_after
 $$;
 
 
--- From tenantfair/sql/parking/tenantfair_nudges.v2.sql
+-- From tenantfair/sql/parking/tenantfair_ring_truncated.v3.sql
 CREATE FUNCTION tenantfair_ring_truncated()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
@@ -4031,6 +4327,9 @@ BEGIN
         RAISE EXCEPTION '% fires for tenantfair_schedule alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
     TRUNCATE tenantfair_nudge, tenantfair_alarm, tenantfair_cursor, tenantfair_roster;
+    -- A restore may follow. The next sweep then opens the eras of the restored rows.
+    DELETE FROM tenantfair_era WHERE newest > 0;
+    PERFORM set_config('tenantfair.era_' || 'tenantfair_era'::regclass::oid::text, '', true);
     RETURN NULL;
 END
 $$;
@@ -4440,7 +4739,14 @@ BEGIN
         SELECT ROW(
             ring.ring_position, place.scope_key, part.partition,
             part.scope_key IS NULL AND place.scope_key IS NOT NULL,
-            coalesce(part.weight, 1), coalesce(part.running, 0), part.lent_at, part.is_untidy
+            coalesce(part.weight, 1), coalesce(part.running, 0), part.lent_at,
+            -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it.
+            part.scope_key IS NOT NULL AND EXISTS (
+                SELECT FROM tenantfair_nudge AS nudge
+                WHERE nudge.era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(nudge.era) = 0
+                    AND nudge.ring_position = ring.ring_position
+                OFFSET 63
+            )
         )::tenantfair_visit
         FROM tenantfair_ring(p_after, p_until, v_queues) AS ring
         LEFT JOIN LATERAL (
@@ -4451,12 +4757,12 @@ BEGIN
                 scope_key, weight, lent_at,
                 -- A tenant that has joined a group may still have nudges at its own position.
                 CASE WHEN (group_key <> scope_key) IS NOT TRUE THEN ctid END AS partition,
-                CASE WHEN p_share = 'slots' THEN tenantfair_running(scope_key, p_request) END AS running,
-                -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it.
-                EXISTS (
-                    SELECT FROM tenantfair_nudge AS nudge
-                    WHERE nudge.ring_position > 0 AND nudge.ring_position = ring.ring_position OFFSET 63
-                ) AS is_untidy
+                CASE
+                    WHEN p_share <> 'slots' THEN NULL
+                    WHEN p_borrowers OR group_key IS NOT NULL THEN tenantfair_running(scope_key, p_request)
+                    -- A turn passes a borrower, however many claims it has.
+                    ELSE cardinality(ARRAY (SELECT true FROM tenantfair_live_claims(place.scope_key, p_request) LIMIT weight))
+                END AS running
             -- Read backwards: behind an old snapshot, dead versions pile up before the newest.
             FROM tenantfair_partition WHERE scope_key BETWEEN place.scope_key AND place.scope_key
             ORDER BY scope_key DESC LIMIT 1
@@ -5121,7 +5427,7 @@ END
 $$;
 
 
--- From tenantfair/sql/parking/tenantfair_park.v2.sql
+-- From tenantfair/sql/parking/tenantfair_untidy_positions.v3.sql
 CREATE FUNCTION tenantfair_untidy_positions()
     RETURNS bigint[]
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
@@ -5135,7 +5441,8 @@ BEGIN
             SELECT count(*) AS nudges, array_agg(DISTINCT scope_key) AS scopes
             FROM (
                 SELECT scope_key FROM tenantfair_nudge
-                WHERE ring_position > 0 AND ring_position = ring.ring_position LIMIT 64
+                WHERE era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(era) = 0 AND ring_position = ring.ring_position
+                LIMIT 64
             ) AS nudge
         ) AS named
         WHERE named.nudges = 64 OR EXISTS (
@@ -5191,7 +5498,7 @@ END
 $$;
 
 
--- From tenantfair/sql/claim/tenantfair_walk.v2.sql
+-- From tenantfair/sql/claim/tenantfair_walk.v3.sql
 CREATE FUNCTION tenantfair_walk(p_request tenantfair_request,
         p_reserve integer,
         p_trace boolean,
@@ -5225,6 +5532,8 @@ DECLARE
 BEGIN
     -- For the triggers of a certificate: what this call was asked for, and which commits it is sure to see.
     v_done := set_config('tenantfair.claim', json_build_array(pg_current_snapshot(), p_request)::text, true) IS NULL;
+    -- What tenantfair_pick_runs has kept from an earlier walk of this transaction is out of date.
+    v_done := set_config('tenantfair.kept', '', true) IS NULL;
     v_call.laps_before := v_cursor.laps;
     v_call.cursor_before := v_cursor.ring_position;
     v_call.cursor_after := v_cursor.ring_position;
@@ -5246,7 +5555,7 @@ BEGIN
         -- step: plan
         IF v_plan.is_whole THEN
             -- Often the last plan's tenants are all parked now. One lookup shows that for less than the plans would cost.
-            v_is_empty := (SELECT true FROM tenantfair_nudge WHERE ring_position > 0 ORDER BY ring_position LIMIT 1) IS NULL;
+            v_is_empty := tenantfair_next_nudged(0, 9223372036854775807, NULL, tenantfair_eras()) IS NULL;
         END IF;
         IF v_is_empty THEN
             -- Neither turns nor loans are left.
@@ -5328,7 +5637,7 @@ BEGIN
             v_call.disposition := 'exhausted';
             -- No tenant waits for this lap to end, so the next call may give it a new end.
             v_cursor.lap_end := NULL;
-            v_call.eligible_at := (SELECT due_at FROM tenantfair_alarm WHERE due_at > p_request.now ORDER BY due_at LIMIT 1);
+            v_call.eligible_at := tenantfair_next_alarm(p_request.now);
         END IF;
     END LOOP;
 
@@ -5504,7 +5813,7 @@ BEGIN
     );
     v_call.eligible_at := CASE v_call.disposition WHEN 'exhausted' THEN least(
         nullif(v_call.eligible_at, 'infinity'),
-        (SELECT due_at FROM tenantfair_alarm WHERE due_at > p_request.now ORDER BY due_at LIMIT 1)
+        tenantfair_next_alarm(p_request.now)
     ) END;
     RETURN NEXT v_call;
 END
@@ -5588,6 +5897,40 @@ BEGIN
         WHERE v_is_large
     ) AS work
     CROSS JOIN LATERAL (SELECT work.is_queued OR p_parent.paused AND work.claimed_at IS NULL) AS limited (applies);
+END
+$$;
+
+
+-- From tenantfair/sql/eras/tenantfair_writing_era.v1.sql
+CREATE FUNCTION tenantfair_writing_era()
+    RETURNS bigint
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp
+AS $$
+DECLARE
+    c_table CONSTANT oid := 'tenantfair_era'::regclass::oid;
+    -- A long transaction keeps only its first era open. A rollback to a savepoint takes this back with the lock.
+    c_held  CONSTANT text := 'tenantfair.era_' || c_table::text;
+    v_era   bigint := nullif(current_setting(c_held, true), '')::bigint;
+    v_after record;
+BEGIN
+    IF v_era IS NOT NULL THEN
+        RETURN v_era;
+    END IF;
+    v_era := coalesce((SELECT newest FROM tenantfair_era ORDER BY newest DESC LIMIT 1), 1);
+    -- step: hold_era
+    IF NOT pg_try_advisory_xact_lock_shared(c_table::integer, (v_era % 2147483648)::integer) THEN
+        RETURN 0;
+    END IF;
+    -- The era may have been closed before the lock. Without a new snapshot, only xmax shows that the row has changed.
+    SELECT newest, xmax = '0'::xid AS is_unchanged INTO v_after FROM tenantfair_era ORDER BY newest DESC LIMIT 1;
+    IF coalesce(v_after.newest, 1) = v_era
+        AND (v_after.is_unchanged OR current_setting('transaction_isolation') = 'read committed')
+    THEN
+        RETURN set_config(c_held, v_era::text, true)::bigint;
+    END IF;
+    RETURN 0;
 END
 $$;
 

@@ -150,6 +150,13 @@ def _connections_scarce(problem: Problem, links: Links) -> Alert:
     return _of_workers(problem, links, _("The database may run out of connections."), detail)
 
 
+def _old_snapshot(problem: Problem, links: Links) -> Alert:
+    detail = _("Vacuum cannot remove %s dead rows until it ends.") % _count(problem)
+    # An application's name can be a worker's id.
+    cause = problem.name if links.access.may_view(WorkerStatus) else ""
+    return _alert(problem, _("A long transaction slows the claims of busy tenants."), detail, "", "", cause)
+
+
 def _expired_leases(problem: Problem, links: Links) -> Alert:
     headline = ngettext("%s lease has expired.", "%s leases have expired.", int(problem.value))
     detail = _("The worker has died or lost the database, and the run still holds its slot.")
@@ -378,6 +385,7 @@ _WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
     "quota_full": _quota_full,
     "old_batch": _old_batch,
     "connections_scarce": _connections_scarce,
+    "old_snapshot": _old_snapshot,
     "listener_down": _listener_down,
     "workers_retiring": _workers_retiring,
     "schedule_skipping": _schedule_skipping,

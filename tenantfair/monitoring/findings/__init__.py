@@ -11,7 +11,16 @@ from typing import Final
 
 from tenantfair.db.plans import index_scans_only
 from tenantfair.monitoring.figures import Figures, read
-from tenantfair.monitoring.findings import connections, dropped, failures, pauses, schedules, slow, workers
+from tenantfair.monitoring.findings import (
+    connections,
+    dropped,
+    failures,
+    pauses,
+    schedules,
+    slow,
+    snapshots,
+    workers,
+)
 from tenantfair.monitoring.findings.records import (
     KINDS,
     PROBLEM_KINDS,
@@ -33,6 +42,7 @@ _RULES: Final[Mapping[Callable[[Figures, Thresholds], Iterator[Problem]], set[Ki
     workers.listeners: {"listener_down"},
     workers.retiring: {"workers_retiring"},
     connections.scarce: {"connections_scarce"},
+    snapshots.old: {"old_snapshot"},
     failures.rising: {"too_many_failures", "failures_rising"},
     failures.lasting: {"runs_failing"},
     failures.poisoned: {"runs_poisoned"},

@@ -49,6 +49,7 @@ WarningKind = Literal[
     "schedule_unknown",
     "schedules_unchecked",
     "connections_scarce",
+    "old_snapshot",
 ]
 Kind = Literal[ProblemKind, WarningKind]
 PROBLEM_KINDS: Final[tuple[Kind, ...]] = get_args(ProblemKind)
@@ -148,7 +149,7 @@ class Problem:
     error: str = ""
     # The tenant, if the finding is about only one, or the one that a warning is mostly about.
     scope_key: str | None = None
-    # The name of the periodic task or of what is paused, or the id of the batch.
+    # The name of the periodic task or of what is paused, the id of the batch, or what holds vacuum back.
     name: str = ""
     # The primary key of the slow run, or of the periodic task's row.
     pk: int | None = None

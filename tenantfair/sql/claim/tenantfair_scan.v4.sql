@@ -19,7 +19,14 @@ BEGIN
         SELECT ROW(
             ring.ring_position, place.scope_key, part.partition,
             part.scope_key IS NULL AND place.scope_key IS NOT NULL,
-            coalesce(part.weight, 1), coalesce(part.running, 0), part.lent_at, part.is_untidy
+            coalesce(part.weight, 1), coalesce(part.running, 0), part.lent_at,
+            -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it.
+            part.scope_key IS NOT NULL AND EXISTS (
+                SELECT FROM tenantfair_nudge AS nudge
+                WHERE nudge.era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(nudge.era) = 0
+                    AND nudge.ring_position = ring.ring_position
+                OFFSET 63
+            )
         )::tenantfair_visit
         FROM tenantfair_ring(p_after, p_until, v_queues) AS ring
         LEFT JOIN LATERAL (
@@ -30,12 +37,12 @@ BEGIN
                 scope_key, weight, lent_at,
                 -- A tenant that has joined a group may still have nudges at its own position.
                 CASE WHEN (group_key <> scope_key) IS NOT TRUE THEN ctid END AS partition,
-                CASE WHEN p_share = 'slots' THEN tenantfair_running(scope_key, p_request) END AS running,
-                -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it.
-                EXISTS (
-                    SELECT FROM tenantfair_nudge AS nudge
-                    WHERE nudge.ring_position > 0 AND nudge.ring_position = ring.ring_position OFFSET 63
-                ) AS is_untidy
+                CASE
+                    WHEN p_share <> 'slots' THEN NULL
+                    WHEN p_borrowers OR group_key IS NOT NULL THEN tenantfair_running(scope_key, p_request)
+                    -- A turn passes a borrower, however many claims it has.
+                    ELSE cardinality(ARRAY (SELECT true FROM tenantfair_live_claims(place.scope_key, p_request) LIMIT weight))
+                END AS running
             -- Read backwards: behind an old snapshot, dead versions pile up before the newest.
             FROM tenantfair_partition WHERE scope_key BETWEEN place.scope_key AND place.scope_key
             ORDER BY scope_key DESC LIMIT 1

@@ -1,5 +1,5 @@
--- Sessions that hold up claims, by kind: those with the policy row or the claim's advisory lock, and old snapshots
--- that hold back vacuum. Seeing other roles' sessions needs pg_read_all_stats. The lock's key is the one in
+-- Sessions that hold up claims with the policy row or the claim's advisory lock.
+-- Seeing other roles' sessions needs pg_read_all_stats. The lock's key is the one in
 -- tenantfair_lock_policy. A session can hold it without a transaction; then the time since its last statement counts.
 WITH held AS (
     SELECT
@@ -33,10 +33,6 @@ WITH held AS (
 session AS (
     SELECT
         activity.pid,
-        activity.datname,
-        activity.backend_xmin,
-        activity.backend_xid,
-        activity.backend_type,
         extract(epoch FROM clock_timestamp() - activity.xact_start) AS transaction_age,
         extract(epoch FROM clock_timestamp() - coalesce(activity.xact_start, activity.state_change)) AS age,
         'pid ' || activity.pid
@@ -81,29 +77,6 @@ broken AS (
         ON prepared.virtualtransaction = held.virtualtransaction
     WHERE held.pid IS NULL
         AND prepared.age > %(locked_after)s::double precision
-    UNION ALL
-    SELECT
-        'old_snapshot',
-        session.label
-    FROM session
-    WHERE session.transaction_age > %(snapshot_after)s::double precision
-        AND coalesce(session.backend_xmin, session.backend_xid) IS NOT NULL
-        AND session.backend_type IN ('client backend', 'walsender')
-        AND coalesce(session.datname, current_database()) = current_database()
-    UNION ALL
-    SELECT
-        'old_snapshot',
-        prepared.label
-    FROM prepared
-    WHERE prepared.age > %(snapshot_after)s::double precision
-    UNION ALL
-    SELECT
-        'old_snapshot',
-        'replication slot ' || quote_literal(slot.slot_name) || ', not in use, '
-        || age(slot.xmin) || ' transactions behind'
-    FROM pg_replication_slots AS slot
-    WHERE slot.xmin IS NOT NULL
-        AND NOT slot.active
 )
 SELECT
     kind,

@@ -156,7 +156,7 @@ BEGIN
     );
     v_call.eligible_at := CASE v_call.disposition WHEN 'exhausted' THEN least(
         nullif(v_call.eligible_at, 'infinity'),
-        (SELECT due_at FROM tenantfair_alarm WHERE due_at > p_request.now ORDER BY due_at LIMIT 1)
+        tenantfair_next_alarm(p_request.now)
     ) END;
     RETURN NEXT v_call;
 END

@@ -56,7 +56,6 @@ _GATHER_SECONDS: Final = 0.002
 _MORE_SECONDS: Final = 0.25
 # How long a busy worker leaves new work to the command's other workers. So none may hesitate for longer.
 _SPREAD_SECONDS: Final = 0.02
-_SWEEP_SECONDS: Final = 5.0
 _LONGEST_BACKOFF: Final = 10.0
 # How often a sleeping dispatcher updates its health time.
 _BEAT_SECONDS: Final = 5.0
@@ -104,8 +103,6 @@ class Dispatcher(Service):
         self._lendable = 0
         # Whether a limited queue waits for a claim whose runs all start at once.
         self._needs_threads = False
-        self._swept_at = -math.inf
-        self._sweep_after = 0
         self._refused_since: float | None = None
         self._is_alarmed = False
         # Whether the last poll ended in an error, or claims have been refused for long.
@@ -183,8 +180,6 @@ class Dispatcher(Service):
         if self._reserve() == 0:
             return was_in_doubt
         metrics.increment("tenantfair_worker_events_total", event="poll")
-        if woken := self._sweep():
-            self.log.warning("wakeups_lost", "The sweep woke %d parked tenants that had work", woken)
         was_granted = self._claim_a_lap(check_first=not (self._is_notified and self._was_notified_of_work))
         if self._is_notified:
             self._was_notified_of_work = was_granted
@@ -309,15 +304,6 @@ class Dispatcher(Service):
 
     def _expect_work_in(self, seconds: float | None, since: float) -> None:
         self._due_at = math.inf if seconds is None else since + seconds
-
-    def _sweep(self) -> int:
-        """Sweep the next stretch of the ring, at most every five seconds; return how many tenants it woke."""
-        if time.monotonic() < self._swept_at + _SWEEP_SECONDS:
-            return 0
-        self._swept_at = time.monotonic()
-        with self.context.connections.deadline(DISPATCHER):
-            self._sweep_after, woken = claim.sweep(self._sweep_after, using=self.config.using)
-        return woken
 
     def _schedule_next_poll(self) -> None:
         """Poll again within the interval, or earlier on request."""

@@ -1,4 +1,4 @@
-"""Fires periodic tasks, ends pauses, creates follow-ups, expires, forwards and prunes runs, and surveys."""
+"""Fires periodic tasks, ends pauses, sweeps, surveys, and follows up, expires, forwards and prunes runs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from django.db import Error, connections
 
-from tenantfair import databases, metrics
+from tenantfair import claim, databases, metrics
 from tenantfair.conf import get_settings
 from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
@@ -43,6 +43,7 @@ _LONGEST_PAUSE: Final = 5.0
 _BATCH_PAUSE: Final = 0.02
 # How long after the worker's start, or after a failed step, the survey goes on.
 _SURVEY_DELAY: Final = 10.0
+_SWEEP_SECONDS: Final = 5.0
 _PRUNE_BATCH: Final = 200
 _SHORTEST_PRUNE_PAUSE: Final = 0.01
 # The pause between rounds of pruning is the shortest retention age, within these bounds.
@@ -87,7 +88,7 @@ class Maintenance(Service):
     """Runs each job in turn. A job that fails delays no other, and affects neither claims nor health.
 
     In a worker that ends when idle, it does what is due at the start. After that it only creates follow-ups,
-    ends pauses, and expires and forwards runs, each time it is woken.
+    ends pauses, sweeps, and expires and forwards runs, each time it is woken.
     """
 
     name = "maintenance"
@@ -107,6 +108,7 @@ class Maintenance(Service):
         self._entries_job = Job("Firing periodic tasks", lambda: self._entries.fire(self._began_at))
         self._rows_job = Job("Firing periodic tasks", self._fire_rows)
         self._prune_job = Job("Pruning", self._retention.step)
+        self._sweep_job = Job("Sweeping", self._sweep)
         database, lanes = context.database, context.state.paused_lanes
         self._jobs = [
             self._entries_job,
@@ -115,11 +117,14 @@ class Maintenance(Service):
             Job("Pausing tasks", _InSteps(lambda: aside.set_aside_behind(database, lanes))),
             Job("Forwarding runs", self._forwarder.step),
             self._prune_job,
+            self._sweep_job,
             Job("Surveying the tenants", self._survey),
         ]
         self._may_fire_rows: bool | None = None
         self._may_survey: bool | None = None
         self._survey_at = time.monotonic() + jittered(_SURVEY_DELAY)
+        self._sweep_at = -math.inf
+        self._sweep_after = 0
         # What the last look has found.
         self._found: Mapping[str, Any] = _NOT_LOOKED
         self._rows_due_at = 0.0
@@ -180,6 +185,7 @@ class Maintenance(Service):
     def _step_until_idle(self) -> None:
         for each in upkeep.PASSES:
             self._attempt(Job(each.title, partial(each.finish, self.context.database)))
+        self._attempt(self._sweep_job)
         if self._has_caught_up:
             self._forward_all()
         else:
@@ -258,6 +264,16 @@ class Maintenance(Service):
                 message = "This worker does not fire PeriodicTask rows. To use them, restart it after: %s"
                 self.log.info("periodic_not_granted", message, grant)
         return self._rows.fire(self._began_at) if self._may_fire_rows else math.inf
+
+    def _sweep(self) -> None:
+        """Sweep the next stretch of the ring, at most every five seconds."""
+        if time.monotonic() < self._sweep_at:
+            return
+        self._sweep_at = time.monotonic() + _SWEEP_SECONDS
+        self._sweep_after, woken = claim.sweep(self._sweep_after, using=self.config.using)
+        if woken:
+            self.log.warning("wakeups_lost", "The sweep woke %d parked tenants that had work", woken)
+            self.context.state.dispatcher_wakeup.request()
 
     def _survey(self) -> float:
         if time.monotonic() >= self._survey_at:

@@ -11,9 +11,10 @@ import signal
 import threading
 import time
 import tracemalloc
-from itertools import cycle
+from datetime import UTC, datetime, timedelta
+from itertools import count, cycle
 from pathlib import Path
-from statistics import mean
+from statistics import mean, median
 
 from django.core.management import call_command
 from django.db import connection, transaction
@@ -41,6 +42,7 @@ _preferences = cycle(["ready", "expired"])
 _random = random.Random(0)
 _claim_options = {}
 _held = []
+_numbers = count()
 
 
 @task
@@ -237,6 +239,68 @@ def claim_span(demand, repeats):
             if error.reason != "lock_contention":
                 raise
     return began, time.time()
+
+
+def _last_hour(steps):
+    """Let the claims of each step take place at its time in the last hour, and sweep as a worker would."""
+    policy.synchronize()
+    for step in range(steps):
+        _claim_options["now"] = datetime.now(UTC) - timedelta(hours=1 - step / steps)
+        yield
+        claim.sweep()
+    del _claim_options["now"]
+
+
+def _pass_one_each(tenants):
+    seed("t", tenants, 1, 0, -2)
+    _finish(_timed_fill(tenants, tenants)[1])
+
+
+def pass_single_runs(number):
+    """Let 500 tenants, none with a backlog, pass `number` runs."""
+    for _ in _last_hour(number // 500):
+        _pass_one_each(500)
+
+
+def pass_a_flood(number):
+    """Let one tenant pass `number` runs of a longer backlog."""
+    seed("flood", 1, number + 1000, 0, -2)
+    for _ in _last_hour(number // 100):
+        _finish(_timed_fill(100, 100)[1])
+
+
+def single_runs(prefix):
+    """Return the median time of a lone run's claim, and the buffers from its enqueue to its end.
+
+    The tenants are new unless they have a `prefix`. They come halfway between two sweeps at 28 runs a second.
+    """
+    claim.sweep()
+    _pass_one_each(70)
+    samples = []
+    for _ in range(5):
+        tenant = f"{prefix or 'quiet'}{next(_numbers)}"
+        before = _buffers()
+        runs.enqueue(noop, tenant_id=tenant)
+        claim.due_work_exists()
+        milliseconds, leases, _ = _timed_fill(10, 1)
+        _finish(leases)
+        samples.append((milliseconds, _buffers() - before))
+    return list(map(median, zip(*samples, strict=True)))
+
+
+def _buffers():
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT pg_stat_force_next_flush()")
+        cursor.execute(
+            "SELECT sum(heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read)::bigint"
+            " FROM pg_statio_user_tables"
+        )
+        return cursor.fetchone()[0]
+
+
+def time_beside_the_flood():
+    runs.enqueue(noop, tenant_id="quiet")
+    return time_claims(10, 1)
 
 
 def time_enqueues(repeats):

@@ -1,10 +1,13 @@
 """procrastinate on psycopg, with a coroutine as the task."""
 
 import time
+from functools import cache
+from statistics import median
 
+import psycopg
 from procrastinate import App, PsycopgConnector
 
-from tests.benchmarks.adapters import REMEDY, URL, nap, record
+from tests.benchmarks.adapters import REMEDY, URL, nap, record, timed
 
 app = App(connector=PsycopgConnector(conninfo=URL))
 app.open()
@@ -42,6 +45,34 @@ def enqueue_flood(tenant, lengths):
 
 def enqueue_quiet(tenant):
     noop.configure(lock=REMEDY and tenant).defer(enqueued_at=time.time())
+
+
+@cache
+def _session():
+    session = psycopg.connect(URL, autocommit=True)
+    return session, session.execute("SELECT * FROM procrastinate_register_worker_v1()").fetchone()[0]
+
+
+def pass_single_runs(number):
+    """Take jobs through their states in bulk, because fetching each would take quadratic time."""
+    for _ in range(number // 500):
+        ids = noop.batch_defer(*[{"enqueued_at": 0}] * 500)
+        for status in ("doing", "succeeded"):
+            _session()[0].execute(
+                "UPDATE procrastinate_jobs SET status = %s WHERE id = ANY(%s)", [status, ids]
+            )
+
+
+def time_single_claims():
+    (session, worker), times = _session(), []
+    for _ in range(5):
+        enqueue_one()
+        milliseconds, job = timed(
+            session.execute, "SELECT id FROM procrastinate_fetch_job_v2(NULL, %s)", [worker]
+        )
+        session.execute("SELECT procrastinate_finish_job_v1(%s, 'succeeded', false)", job.fetchone())
+        times.append(milliseconds)
+    return median(times)
 
 
 def work(slots):

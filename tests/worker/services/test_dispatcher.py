@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack
-from functools import partial
 from typing import Any
 
 import pytest
@@ -93,7 +92,7 @@ def test_full_threads_claim_nothing_and_a_freed_one_claims_at_once() -> None:
 
 def test_any_number_of_requests_during_a_poll_are_one_more_poll(other: Session, observer: Session) -> None:
     other.execute("BEGIN")
-    other.execute("LOCK TABLE tenantfair_run IN ACCESS EXCLUSIVE MODE")
+    other.execute("LOCK TABLE tenantfair_policy IN ACCESS EXCLUSIVE MODE")
 
     with DispatcherRig(threads=1) as rig:
         until_someone_waits_for(other, observer)
@@ -281,36 +280,6 @@ def test_tenants_with_only_scheduled_runs_cost_no_claim() -> None:
     assert (len(rig.launched), rig.demands) == (1, [1])
 
 
-def test_a_lost_wakeup_is_swept_logged_and_counted(other: Session, caplog: pytest.LogCaptureFixture) -> None:
-    run = run_in("queued", tenant_id="secret")
-    other.execute("DELETE FROM tenantfair_nudge")
-    assert not due_work_exists()
-
-    with DispatcherRig(threads=1) as rig:
-        rig.until_polled()
-
-    assert [lease.run_id for lease in rig.launched] == [run.run_id]
-    assert [(record.levelname, record.event) for record in caplog.records] == [("WARNING", "wakeups_lost")]
-    assert "secret" not in caplog.text
-    assert metrics.snapshot()["tenantfair_lost_wakeups_total", ()] == 1
-
-
-def test_sweeps_are_five_seconds_apart_and_go_around_the_ring(
-    other: Session, clock: Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(claim, "sweep", partial(claim.sweep, limit=2))
-    for tenant in "abc":
-        run_in("queued", tenant_id=tenant)
-    dispatcher = DispatcherRig(threads=1).dispatcher
-
-    def sweep_after(seconds: float) -> int:
-        other.execute("DELETE FROM tenantfair_nudge")
-        clock.now += seconds
-        return dispatcher._sweep()
-
-    assert [sweep_after(seconds) for seconds in (0, 4, 1, 5)] == [2, 0, 1, 2]
-
-
 def test_a_poll_ends_when_locks_block_a_whole_lap(other: Session) -> None:
     for number in range(40):
         run_in("queued", tenant_id=f"locked {number}")
@@ -448,8 +417,7 @@ def test_a_dispatcher_is_stamped_by_answers_and_not_while_it_waits_for_one(
 
     rig.dispatcher.answered_at = 0.0
     with monkeypatch.context() as patch:
-        for statement in ("sweep", "next_claim_in"):
-            patch.setattr(claim, statement, lambda *_, **__: fail("default"))
+        patch.setattr(claim, "next_claim_in", lambda *_, **__: fail("default"))
         rig.dispatcher._step_safely()
         rig.dispatcher.wake()
         with rig:

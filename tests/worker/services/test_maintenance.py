@@ -3,6 +3,7 @@
 import itertools
 import time
 from datetime import timedelta
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -11,16 +12,17 @@ from django.db.models.signals import post_delete
 from django.test import override_settings
 from django.utils import timezone
 
-from tenantfair import runs
+from tenantfair import claim, metrics, policy, runs
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import PeriodicTick, Run, WorkerStatus
 from tenantfair.periodic import RowTicker, SettingsTicker, fire_due, from_settings
 from tenantfair.worker import Worker
 from tenantfair.worker.databases import check_maintenance_rights
+from tenantfair.worker.services import maintenance
 from tests.periodic.support import HERE, at, configure, daily, report, row
 from tests.support.db.rows import connect
-from tests.support.worker_parts import GATES, run_until_idle, running, until
+from tests.support.worker_parts import GATES, DispatcherRig, run_until_idle, running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -275,3 +277,44 @@ def test_no_worker_prunes_what_another_live_one_is_to_keep(settings):
             assert run_until_idle() == 0
 
     assert Run.objects.get().status == "completed"
+
+
+def lose_wakeups():
+    with connection.cursor() as cursor:
+        cursor.execute("DELETE FROM tenantfair_nudge")
+
+
+@pytest.mark.parametrize("until_idle", [False, True])
+def test_a_lost_wakeup_is_swept_logged_and_counted(until_idle, caplog):
+    policy.synchronize()
+    metrics.reset()
+    runs.enqueue(report, tenant_id="secret")
+    lose_wakeups()
+    assert not claim.due_work_exists()
+
+    with running(Worker(interval=3600, until_idle=until_idle)):
+        until(lambda: completed("secret"), "the run completes")
+
+    (record,) = [each for each in caplog.records if getattr(each, "event", "") == "wakeups_lost"]
+    assert (record.levelname, "secret" in record.getMessage()) == ("WARNING", False)
+    assert "maintenance" in record.threadName
+    assert metrics.snapshot()["tenantfair_lost_wakeups_total", ()] == 1
+
+
+def test_sweeps_are_five_seconds_apart_and_go_around_the_ring(monkeypatch):
+    policy.synchronize()
+    clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
+    monkeypatch.setattr(maintenance, "time", clock)
+    monkeypatch.setattr(claim, "sweep", partial(claim.sweep, limit=2))
+    for tenant in "abc":
+        runs.enqueue(report, tenant_id=tenant)
+    service = maintenance.Maintenance(DispatcherRig(threads=1).dispatcher.context)
+
+    def sweep_after(seconds):
+        lose_wakeups()
+        metrics.reset()
+        clock.now += seconds
+        service._sweep()
+        return metrics.snapshot().get(("tenantfair_lost_wakeups_total", ()), 0)
+
+    assert [sweep_after(seconds) for seconds in (0, 4, 1, 5)] == [2, 0, 1, 2]

@@ -6,14 +6,14 @@ MUTANTS = (
     Mutant(
         "cap",
         "A tenant admits no more runs than its cap.",
-        SqlFunction("tenantfair_admission", "own.cap - cardinality", "own.cap + 1 - cardinality"),
+        SqlFunction("tenantfair_admission_since", "own.cap - cardinality", "own.cap + 1 - cardinality"),
         "claim/test_cap.py::test_exactly_the_oldest_up_to_the_cap_are_admitted",
     ),
     Mutant(
         "cap-override",
         "A tenant's own cap takes precedence over the default.",
         SqlFunction(
-            "tenantfair_admission",
+            "tenantfair_admission_since",
             "coalesce(p_tenant.max_active, p_policy.max_active)",
             "p_policy.max_active",
         ),
@@ -22,20 +22,20 @@ MUTANTS = (
     Mutant(
         "cap-claimed-runs",
         "A claimed run holds a slot.",
-        SqlFunction("tenantfair_admitted", "run.claim_token IS NOT NULL", "false"),
+        SqlFunction("tenantfair_admitted_since", "run.claim_token IS NOT NULL", "false"),
         "claim/test_cap.py::test_debt_is_worked_off_before_anything_is_promoted",
     ),
     Mutant(
         "cap-released-runs",
         "A released run holds its slot while it waits.",
-        SqlFunction("tenantfair_admitted", "run.wake_at IS NOT NULL", "false"),
+        SqlFunction("tenantfair_admitted_since", "run.wake_at IS NOT NULL", "false"),
         "claim/test_cap.py::test_admitted_row_that_is_not_due_holds_its_slot_too",
     ),
     Mutant(
         "count-is-fresh",
         "The admitted runs are counted in a snapshot taken after the partition is locked.",
         SqlFunction(
-            "tenantfair_admitted",
+            "tenantfair_admitted_since",
             "run.scope_key = p_scope",
             """
             run.scope_key = p_scope AND pg_visible_in_snapshot(

@@ -156,6 +156,34 @@ MUTANTS = (
         "claim/test_crowds.py::test_the_nudge_of_a_parent_without_runs_of_its_own_is_not_dropped",
     ),
     Mutant(
+        "era-lock",
+        "An era that an open transaction has written to stays open.",
+        SqlFunction(
+            "tenantfair_close_eras",
+            "NOT pg_try_advisory_xact_lock(c_table::integer, (v_old % 2147483648)::integer)",
+            "false",
+        ),
+        "claim/test_eras.py::test_an_open_transaction_keeps_only_the_era_of_its_first_nudge_open",
+    ),
+    Mutant(
+        "era-recheck",
+        "A writer reads the era again after its lock.",
+        SqlFunction("tenantfair_writing_era", "coalesce(v_after.newest, 1) = v_era", "true"),
+        "claim/test_eras.py::test_an_era_that_is_closed_just_before_its_lock_gets_no_nudge",
+    ),
+    Mutant(
+        "era-snapshot",
+        "A writer does not trust the era of an old snapshot.",
+        SqlFunction("tenantfair_writing_era", "xmax = '0'::xid", "true"),
+        "claim/test_eras.py::test_a_transaction_that_is_older_than_the_era_enqueues[SERIALIZABLE]",
+    ),
+    Mutant(
+        "kept-runs",
+        "A walk lends no runs that an earlier one has read.",
+        SqlFunction("tenantfair_walk", "set_config('tenantfair.kept', '', true)", "NULL"),
+        "claim/test_old_snapshot.py::test_the_runs_that_a_turn_has_read_are_not_lent_by_a_later_call",
+    ),
+    Mutant(
         "sweep-finds",
         "The sweep finds work that can start and has no nudge.",
         SqlFunction("tenantfair_find_lost", "work.ready_at <= p_now", "false"),

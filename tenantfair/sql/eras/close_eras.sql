@@ -1,0 +1,1 @@
+SELECT tenantfair_close_eras()

@@ -106,7 +106,7 @@ no_policy_lock = function(
 )
 # As if the runs were counted in the snapshot from before the wait: it misses later admissions.
 stale_count = function(
-    "tenantfair_admitted",
+    "tenantfair_admitted_since",
     """
     SELECT run.queue_name FROM tenantfair_run AS run
     WHERE run.scope_key = p_scope AND run.tenant_admitted_at IS NOT NULL AND pg_visible_in_snapshot(

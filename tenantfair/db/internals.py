@@ -117,15 +117,27 @@ def has_handlers(session: Any) -> bool:
     return any(getattr(session, name, True) for name in ("_notice_handlers", "_notify_handlers"))
 
 
+def has_prepared(session: Any) -> bool:
+    """Return whether psycopg has prepared statements in `session`, or does not tell."""
+    return bool(getattr(getattr(session, "_prepared", None), "_names", True))
+
+
 def save_driver_state(session: Any) -> Callable[[Any], None]:
-    """Return a function that gives `session` its present adapters and kind of cursors again."""
-    adapters, factory, threshold = session.adapters, session.cursor_factory, session.prepare_threshold
+    """Return a function that gives `session` its present adapters, options and attributes again."""
+    names = ("cursor_factory", "server_cursor_factory", "prepare_threshold", "prepared_max")
+    adapters, options = session.adapters, {name: getattr(session, name) for name in names}
+    attributes, nonblocking = set(vars(session)), session.pgconn.nonblocking
 
     def restore(session: Any) -> None:
         session._adapters = AdaptersMap(adapters)
-        session.cursor_factory, session.prepare_threshold = factory, threshold
+        for name, value in options.items():
+            setattr(session, name, value)
+        for name in vars(session).keys() - attributes - options.keys():
+            delattr(session, name)
+        session.pgconn.untrace()
+        session.pgconn.nonblocking = nonblocking
 
-    restore(session)  # from now on, changes go to a copy
+    session._adapters = AdaptersMap(adapters)  # from now on, changes go to a copy
     return restore
 
 

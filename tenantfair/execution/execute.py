@@ -28,8 +28,7 @@ from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, tas
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
-from tenantfair.execution import pools, refusals, turns
-from tenantfair.execution.connections import OpenTransactions
+from tenantfair.execution import refusals
 from tenantfair.execution.context import (
     Attempt,
     AttemptEnded,
@@ -43,6 +42,9 @@ from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.leftovers import processes
 from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
+from tenantfair.execution.sessions import task as sessions
+from tenantfair.execution.sessions import turns
+from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.execution.tracing import traced
 from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about, end_facts, end_line
@@ -262,7 +264,7 @@ class _Execution:
             return self._misfit(error) if is_well_formed else self._fail(error)
         if self.attempt.monitor.lost.is_set():
             return Released(self.attempt.lease, started=False)
-        if (put_off := pools.admit(self.attempt.lease)) is not None:
+        if (put_off := sessions.running.admit(self.attempt.lease)) is not None:
             return put_off
         self._send(signals.task_started)
         transactions = OpenTransactions()

@@ -6,14 +6,15 @@ import threading
 from collections.abc import Callable
 
 from tenantfair.execution import leftovers
-from tenantfair.execution.connections import busy_sessions, cancel_queries
 from tenantfair.execution.control import CallControl
+from tenantfair.execution.sessions.queries import cancel_queries
+from tenantfair.execution.sessions.task import running
 
 
 def interrupt(control: CallControl) -> None:
     """Raise `TaskInterrupted` in the call, cancel its queries and kill its processes. Return at once."""
     # List its sessions and processes first: the interrupted task may begin others at once, to clean up.
-    waiting = [] if (thread := control.thread) is None else busy_sessions(thread)
+    waiting = [] if (thread := control.thread) is None else running.busy_sessions(thread)
     stop_leftovers = leftovers.stopper(control)
     control.interrupt()
     in_thread(stop_leftovers)
@@ -23,7 +24,7 @@ def interrupt(control: CallControl) -> None:
 
 def interrupt_softly(control: CallControl) -> None:
     """Raise the error of the call's soft limit in it, and cancel its queries. Return at once."""
-    waiting = [] if (thread := control.thread) is None else busy_sessions(thread)
+    waiting = [] if (thread := control.thread) is None else running.busy_sessions(thread)
     control.interrupt_softly()
     if waiting:
         in_thread(cancel_queries, waiting)

@@ -1,6 +1,6 @@
 """The state of a task thread that outlives a task: its cache backends and its thread-locals.
 
-`execution.connections` resets the database connections, and `execute()` the context variables.
+`execution.sessions` resets the database connections, and `execute()` the context variables.
 """
 
 from __future__ import annotations

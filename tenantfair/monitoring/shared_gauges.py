@@ -41,6 +41,6 @@ def recent_or_new(read: Callable[[], list[Any]], using: str) -> list[Any]:
 def _reader(role: str) -> str:
     """Return a name for what the findings depend on besides the database."""
     settings = get_settings()
-    loop = settings.event_loop, settings.event_loop_connections
+    loop = settings.event_loop, settings.event_loop_connections, settings.event_loop_sync_connections
     facts = [__version__, role, sorted(map(str, settings.periodic)), settings.retention, loop]
     return sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]

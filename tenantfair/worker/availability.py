@@ -23,7 +23,7 @@ from tenantfair.claim.records import Lease
 from tenantfair.db import internals, sqlstates
 from tenantfair.db.deadlines import Deadline
 from tenantfair.db.prepared import uuid_array
-from tenantfair.execution.connections import disconnect_waiting
+from tenantfair.execution.sessions.task import running
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.runs.sparing import spare_leases
 from tenantfair.sql import statement
@@ -98,7 +98,7 @@ class Availability:
         if self._config.has_several and isinstance(error.__cause__, psycopg.errors.ConnectionTimeout):
             # Make the tasks fail that wait for this silent database, so that others can use their threads.
             self._connections.silent_at = time.monotonic()
-            disconnect_waiting(self._database.alias)
+            running.disconnect_waiting(self._database.alias)
 
     def succeeded(self, thread: str) -> None:
         """Note that the worker's thread `thread` has done its work."""

@@ -13,7 +13,7 @@ from tenantfair.conf import LEAVE_FIFO, doubtful_retention
 from tenantfair.core.values import queue_problem
 from tenantfair.db import Database, internals
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.execution import pools
+from tenantfair.execution.sessions import pools
 from tenantfair.monitoring.findings.connections import WorkerSize, shortage
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.config import WorkerConfig

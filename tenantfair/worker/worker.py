@@ -23,7 +23,7 @@ from tenantfair.core import values
 from tenantfair.core.task_options import Seconds
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.execution import pools
+from tenantfair.execution.sessions import pools
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.runs import Outcome
 from tenantfair.telemetry.failures import skip_unread_framework_records

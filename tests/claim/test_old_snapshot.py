@@ -17,7 +17,7 @@ FINISH = (
 
 
 @pytest.fixture
-def domain():
+def ring():
     with open_measured_domain() as found:
         found.policy(cap=300)
         found.options(share="slots")
@@ -25,35 +25,35 @@ def domain():
 
 
 @pytest.fixture
-def snapshot(domain):
-    holder = domain.session()
+def snapshot(ring):
+    holder = ring.session()
     holder.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
     yield
     holder.rollback()
 
 
 @pytest.mark.parametrize("queues", [None, ["default"]])
-def test_a_quiet_tenant_does_not_pay_for_the_runs_of_others(domain, snapshot, queues):
+def test_a_quiet_tenant_does_not_pay_for_the_runs_of_others(ring, snapshot, queues):
     def pages_for(scope):
-        domain.queued(scope)
+        ring.queued(scope)
         idle = sql.SQL("SELECT tenantfair_next_claim_at({}, {}::text[])").format(NOW, queues)
-        return measured(domain.db, idle) + measured(domain.db, claim_statement(10, queues))
+        return measured(ring.db, idle) + measured(ring.db, claim_statement(10, queues))
 
     fresh = pages_for("early")
     for _ in range(20):
-        fill(domain, "'t' || n", QUEUED, 100)
-        while domain.claim(100, trace=False).leases:
-            domain.db.execute(FINISH)
-    domain.db.execute("SELECT pg_stat_force_next_flush()")
+        fill(ring, "'t' || n", QUEUED, 100)
+        while ring.claim(100, trace=False).leases:
+            ring.db.execute(FINISH)
+    ring.db.execute("SELECT pg_stat_force_next_flush()")
     assert pages_for("unswept") > 5 * fresh
-    domain.claim()
+    ring.claim()
 
     claim.sweep()
 
     assert pages_for("quiet") <= 2 * fresh
 
 
-def test_an_era_begins_when_enough_rows_have_died(domain):
+def test_an_era_begins_when_enough_rows_have_died(ring):
     def newest_after_deleting(rows):
         with connection.cursor() as cursor:
             cursor.execute(
@@ -61,11 +61,11 @@ def test_an_era_begins_when_enough_rows_have_died(domain):
             )
             cursor.execute("DELETE FROM tenantfair_nudge")
         claim.sweep()
-        return domain.db.execute("SELECT newest FROM tenantfair_era").fetchone()[0]
+        return ring.db.execute("SELECT newest FROM tenantfair_era").fetchone()[0]
 
     first = newest_after_deleting(0)
     assert newest_after_deleting(100) == first + 1
-    domain.db.execute("UPDATE tenantfair_era SET carried = 1000000")
+    ring.db.execute("UPDATE tenantfair_era SET carried = 1000000")
     assert newest_after_deleting(100) == first + 1
 
 
@@ -75,26 +75,26 @@ def entries_read(session):
 
 
 @pytest.mark.parametrize("running", [0, 3])
-def test_the_dead_entries_of_a_flood_are_read_once(domain, snapshot, running):
-    domain.queued("flood", 1100, wake=-900)
+def test_the_dead_entries_of_a_flood_are_read_once(ring, snapshot, running):
+    ring.queued("flood", 1100, wake=-900)
     for _ in range(4):
-        assert len(domain.claim(250, now=at(-800), trace=False).leases) == 250
-        domain.db.execute(FINISH)
-    fill(domain, "'flood'", LIVE, running)
-    domain.queued("quiet")
+        assert len(ring.claim(250, now=at(-800), trace=False).leases) == 250
+        ring.db.execute(FINISH)
+    fill(ring, "'flood'", LIVE, running)
+    ring.queued("quiet")
 
-    with domain.db.transaction():
-        before = entries_read(domain.db)
-        assert sorted(domain.claim(10).scopes) == ["flood"] * 9 + ["quiet"]
-        after = entries_read(domain.db)
+    with ring.db.transaction():
+        before = entries_read(ring.db)
+        assert sorted(ring.claim(10).scopes) == ["flood"] * 9 + ["quiet"]
+        after = entries_read(ring.db)
 
     assert [(new - old) // 1000 for new, old in zip(after, before, strict=True)] == [1, 1]
 
 
-def test_the_runs_that_a_turn_has_read_are_not_lent_by_a_later_call(domain):
-    domain.queued("a", 20)
+def test_the_runs_that_a_turn_has_read_are_not_lent_by_a_later_call(ring):
+    ring.queued("a", 20)
 
-    with domain.db.transaction():
-        assert domain.claim(10, reserve=10).scopes == ["a"]
-        domain.override("a", 2)
-        assert domain.claim(5).scopes == ["a"]
+    with ring.db.transaction():
+        assert ring.claim(10, reserve=10).scopes == ["a"]
+        ring.override("a", 2)
+        assert ring.claim(5).scopes == ["a"]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tenantfair.execution import idle_sessions
+from tenantfair.execution.sessions import reuse
 from tests.execution.test_idle_sessions import slot  # noqa: F401
 from tests.execution.test_isolation import POOL, configure, pid, sql  # noqa: F401
 
@@ -64,7 +64,7 @@ def test_a_project_that_has_asked_for_reuse_gets_it(run, configure, settings, al
 
 
 def test_a_running_worker_follows_migrations(run, monkeypatch):
-    monkeypatch.setattr(idle_sessions, "CATALOG_SECONDS", 0)
+    monkeypatch.setattr(reuse, "CATALOG_SECONDS", 0)
     run(pid)
 
     sql(READERS["view"], "default")

@@ -11,7 +11,7 @@ from django.db import connections
 from django.db.backends.postgresql.base import DatabaseWrapper
 from psycopg.types.string import TextLoader
 
-from tenantfair.execution import idle_sessions
+from tenantfair.execution.sessions import reuse, store
 from tests.execution.steps import lease_for, one_slot
 from tests.execution.test_isolation import ALIAS, configure, pid, sql  # noqa: F401
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
@@ -21,7 +21,7 @@ from tests.support.worker_parts import until
 @pytest.fixture
 def slot(configure, monkeypatch):  # noqa: F811
     configure(CONN_MAX_AGE=0)
-    monkeypatch.setattr(idle_sessions, "IDLE_SECONDS", 600)
+    monkeypatch.setattr(store, "IDLE_SECONDS", 600)
     with one_slot() as slot:
         yield slot
 
@@ -44,13 +44,13 @@ def test_an_unused_session_is_closed_also_while_its_thread_runs_another_task(slo
         assert not kept.closed
 
         with monkeypatch.context() as patch:
-            patch.setattr(idle_sessions, "IDLE_SECONDS", 0)
+            patch.setattr(store, "IDLE_SECONDS", 0)
             slot.run(partial(until, partial(getattr, kept, "closed"), "the session is closed"))
 
 
 def test_a_busy_session_is_replaced_at_the_end_of_its_lifetime(slot, monkeypatch):
     first = slot.run(pid)
-    monkeypatch.setattr(idle_sessions, "LIFETIME_SECONDS", 0)
+    monkeypatch.setattr(reuse, "LIFETIME_SECONDS", 0)
 
     assert first == slot.run(pid) != slot.run(pid)
 
@@ -183,3 +183,17 @@ def test_a_tasks_handler_hears_no_notice_of_the_next(slot):
     slot.run(lambda: sql("DO $$ BEGIN RAISE NOTICE 'of globex'; END $$"), "globex")
 
     assert heard == []
+
+
+def test_lasting_sessions_are_one_for_each_alias_and_outlast_the_idle_time(slot, monkeypatch):
+    monkeypatch.setattr(store, "IDLE_SECONDS", 0)
+    aliases = [f"tenant {number}" for number in range(10)]
+    for alias in aliases:
+        monkeypatch.setitem(connections.settings, alias, connections.settings[ALIAS] | {"CONN_MAX_AGE": 600})
+    sessions = [session_of_a_task(slot, alias) for alias in aliases]
+    assert [session_of_a_task(slot, alias) for alias in aliases] == sessions
+
+    connections.settings[aliases[3]]["NAME"] = "postgres"
+    session_of_a_task(slot, aliases[3])
+
+    assert [each for each in sessions if each.closed] == [sessions[3]]

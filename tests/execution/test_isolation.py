@@ -218,7 +218,7 @@ class TestPersistence:
         configure(CONN_MAX_AGE=600)
         ages = [slot.run(lambda: [pid(), connections[ALIAS].close_at]) for _ in range(2)]
         later = SimpleNamespace(monotonic=lambda: time.monotonic() + 601)
-        monkeypatch.setattr("tenantfair.execution.connections.time", later)
+        monkeypatch.setattr("tenantfair.execution.sessions.reuse.time", later)
 
         assert ages[0] == ages[1]
         assert slot.run(pid) != ages[0][0]

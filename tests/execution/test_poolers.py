@@ -10,7 +10,7 @@ import pytest
 from django.db import connection, connections
 
 from tenantfair.db import wakeups
-from tenantfair.execution import connections as task_connections
+from tenantfair.execution.sessions import reuse
 from tests.execution.steps import one_slot
 from tests.execution.test_isolation import ALIAS, KEEPING, LEAVE_STATE, POOL, SESSION, configure, sql  # noqa: F401
 from tests.support.db.notifications import Ear
@@ -97,7 +97,7 @@ def test_by_default_a_pooler_is_recognised_once_and_each_connection_is_closed(st
     start_bouncer(pool_mode="transaction")
     sessions = []
 
-    with one_slot() as slot, patch.object(task_connections, "_send", wraps=task_connections._send) as send:
+    with one_slot() as slot, patch.object(reuse, "_send", wraps=reuse._send) as send:
         for _ in range(3):
             slot.run(lambda: sql("SELECT 1") and sessions.append(connections[ALIAS].connection))
             assert sessions[-1].closed

@@ -17,8 +17,8 @@ from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.db import internals
 from tenantfair.exceptions import TaskTimeout
-from tenantfair.execution import pools, turns
 from tenantfair.execution.control import CallControl
+from tenantfair.execution.sessions import pools, turns
 from tenantfair.models import Run
 from tenantfair.runs import Released
 from tenantfair.worker import Worker

@@ -9,8 +9,7 @@ from tests.execution.test_isolation import KEEPING, configure, pid, slot, sql  #
 
 
 @pytest.fixture(params=KEEPING)
-def run(request, configure, slot, monkeypatch):  # noqa: F811
-    monkeypatch.setattr("tenantfair.execution.connections._unresettable", set())
+def run(request, configure, slot):  # noqa: F811
     configure(**KEEPING[request.param])
     return slot.run
 

@@ -19,7 +19,7 @@ from tenantfair.core import errors
 from tenantfair.core.task_options import TaskOptions
 from tenantfair.execution import AttemptEnded, execute
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.turns import Turn, Turns
+from tenantfair.execution.sessions.turns import Turn, Turns
 from tenantfair.models import Run
 from tenantfair.runs import isolating
 from tenantfair.worker.loop.host import Host

@@ -29,10 +29,10 @@ from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.core import errors, payloads
 from tenantfair.exceptions import StaleClaim, TaskTimeout
 from tenantfair.execution import RunContext, UnknownTask, refusals
-from tenantfair.execution.connections import OpenTransactions
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.leftovers import processes
 from tenantfair.execution.resolve import MOST_MISFITS, require_allowed_module
+from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.runs.outcomes import Route
 
 logger = logging.getLogger("celery.app.trace")

@@ -20,7 +20,7 @@ from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import on_other_connections, publish
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import BacklogFull
-from tenantfair.execution.connections import close_broken
+from tenantfair.execution.sessions.transactions import close_broken
 
 T = TypeVar("T")
 

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
+from contextvars import ContextVar
 from functools import partial, wraps
 from multiprocessing.process import BaseProcess
 from types import MethodType
@@ -22,30 +23,38 @@ from weakref import WeakKeyDictionary
 from django.db.backends.signals import connection_created
 
 from tenantfair import process_table
+from tenantfair.conf import get_settings
 from tenantfair.db.tenant_schemas import with_current_schema
-from tenantfair.execution import connections
 from tenantfair.execution.leftovers import owners, processes, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
+from tenantfair.execution.sessions.task import running
 from tenantfair.runs.progress import current_meter, with_current_meter
 
 # The position of `env` among the arguments of `Popen`.
 _ENV_POSITION: Final = 10
 # The threads that have run a job of each thread pool.
 _pool_threads: Final[WeakKeyDictionary[object, set[int]]] = WeakKeyDictionary()
+# Set while a pool may start a thread, which then serves all who use the pool.
+_is_submitting: Final = ContextVar("tenantfair_is_submitting", default=False)
 
 
 def _start_thread(start: Callable[..., None], thread: threading.Thread) -> None:
     owner = owners.current()
-    if owner is not None and thread.ident is None and not thread.name.startswith("tenantfair-"):
+    inherits = (
+        current_meter() is not None and not _is_submitting.get() and get_settings().threads_inherit_schema
+    )
+    if (owner or inherits) and thread.ident is None and not thread.name.startswith("tenantfair-"):
+        run = with_current_meter(with_current_schema(thread.run) if inherits else thread.run)
         # It must remain a method: Sentry takes its function, and calls that with the thread.
-        vars(thread)["run"] = MethodType(partial(_run_thread, owner, with_current_meter(thread.run)), thread)
+        vars(thread)["run"] = MethodType(partial(_run_thread, owner, run), thread)
     start(thread)
 
 
-def _run_thread(owner: Owner, run: Callable[[], None], thread: threading.Thread) -> None:
+def _run_thread(owner: Owner | None, run: Callable[[], None], thread: threading.Thread) -> None:
     ident = threading.get_ident()
     vars(thread).pop("run", None)
     owners.helpers[ident] = Helper(owner, thread)
+    _is_submitting.set(False)  # from Python 3.14 on, a thread can inherit it
     try:
         run()
     finally:
@@ -56,12 +65,15 @@ def _run_thread(owner: Owner, run: Callable[[], None], thread: threading.Thread)
 def _submit(submit: Callable[..., Any], pool: object, job: Any, /, *args: Any, **kwargs: Any) -> Any:
     # Other interpreters, which a subclass may use, take only what can be pickled.
     if type(pool).__module__ != "concurrent.futures.interpreter":
-        # Not for a plain thread, which may outlive the attempt and then work for other tenants.
         if current_meter() is not None:
             job = with_current_schema(job)
         idents = _pool_threads.setdefault(pool, set())
         job = partial(_run_job, Helper(owners.current()), idents, with_current_meter(job))
-    return submit(pool, job, *args, **kwargs)
+    before = _is_submitting.set(True)
+    try:
+        return submit(pool, job, *args, **kwargs)
+    finally:
+        _is_submitting.reset(before)
 
 
 def _run_job(helper: Helper, idents: set[int], job: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
@@ -109,7 +121,7 @@ _WRAPPERS: Final[list[tuple[object, str, Callable[..., Any]]]] = [
     (subprocess.Popen, "__init__", _popen),
     (BaseProcess, "start", _start_process),
 ]
-_RECEIVERS: Final = (connections.on_connect, threads.on_connect)
+_RECEIVERS: Final = (running.on_connect, threads.on_connect)
 
 
 class _Hooks:
@@ -169,7 +181,7 @@ def _forget() -> None:
     owners.helpers.clear()
     owners.awaited.set(None)
     processes.forget()
-    threads.forget()
+    threads.sweeper.forget()
 
 
 if hasattr(os, "register_at_fork"):

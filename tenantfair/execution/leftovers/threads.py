@@ -10,18 +10,18 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
 from typing import Any, Final
-from weakref import WeakSet
 
 import psycopg
 from django.db import Error, connections
 
 from tenantfair.db.deadlines import shut_down
-from tenantfair.execution import pools
-from tenantfair.execution.connections import cancel_queries, in_transaction, log_left_open
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
+from tenantfair.execution.sessions import pools
+from tenantfair.execution.sessions.queries import cancel_queries
+from tenantfair.execution.sessions.transactions import log_left_open
+from tenantfair.execution.sessions.wrapper import Wrapper
 
 _SWEEP_SECONDS: Final = 0.25
 # How long a thread that has outlived its attempt may keep a connection without using it.
@@ -35,18 +35,15 @@ _LONGEST_SECONDS: Final = 60.0
 
 
 class _Watched:
-    """A connection of another thread. Its methods are wrapped, so that it is never closed as work begins."""
+    """A connection of another thread. It is closed only with the lock, and so never as work begins."""
 
     def __init__(self, connection: Any) -> None:
         self.connection = connection
         self.thread = threading.get_ident()
-        self.lock = threading.RLock()
-        self._cursors: WeakSet[Any] = WeakSet()
-        self._cut_session: Any = None
-        for name in ("_cursor", "set_autocommit", "close"):
-            setattr(connection, name, partial(self._use, getattr(connection, name)))
-        connection.create_cursor = partial(self._create_cursor, connection.create_cursor)
-        connection.execute_wrappers.insert(0, self._execute)
+        self.wrapper = Wrapper.of(connection)
+        self.lock = self.wrapper.lock
+        self.wrapper.on_use = self._note_use
+        self.wrapper.watch()
 
     def begin(self) -> None:
         """Note for whom this thread begins a query or a transaction."""
@@ -58,47 +55,9 @@ class _Watched:
         self.used_at = self._began_at = time.monotonic()
 
     def _note_use(self) -> None:
-        with self.lock:
-            if not self.is_in_transaction:
-                self.begin()
-            self.used_at = time.monotonic()
-
-    def _use(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        with self.lock:
-            self._note_use()
-            try:
-                return method(*args, **kwargs)
-            except Error:
-                # The thread has now learnt that its transaction was cut, and may connect again.
-                if self._was_cut and not self.connection.in_atomic_block:
-                    self.connection.connection = None
-                raise
-
-    @property
-    def _was_cut(self) -> bool:
-        return self._cut_session is not None and self.connection.connection is self._cut_session
-
-    def _execute(self, execute: Callable[..., Any], *args: Any) -> Any:
-        self._note_use()
-        return execute(*args)
-
-    def _create_cursor(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        with self.lock:
-            cursor = method(*args, **kwargs)
-            self._cursors.add(cursor)
-            return cursor
-
-    @property
-    def is_in_transaction(self) -> bool:
-        """Whether a transaction is open, or `atomic()` is opening one."""
-        connection = self.connection
-        is_opening = connection.settings_dict["AUTOCOMMIT"] and not connection.autocommit
-        return bool(is_opening or in_transaction(connection))
-
-    @property
-    def has_open_cursor(self) -> bool:
-        """Whether a cursor may still be read."""
-        return any(not getattr(cursor, "closed", False) for cursor in self._cursors)
+        if not self.wrapper.is_in_transaction:
+            self.begin()
+        self.used_at = time.monotonic()
 
     @property
     def _is_waiting(self) -> bool:
@@ -122,9 +81,9 @@ class _Watched:
         # A user may itself be waiting for this transaction's locks, so it is not waited for without end.
         if unused >= _LONGEST_SECONDS:
             is_due = True
-        elif self._is_waiting or self.is_in_transaction:
+        elif self._is_waiting or self.wrapper.is_in_transaction:
             is_due = not is_needed and now >= self._deadline()
-        elif self.has_open_cursor:
+        elif self.wrapper.has_open_cursor:
             is_due = not is_needed and is_crowded and unused >= _IDLE_SECONDS
         else:
             is_due = is_crowded or (not is_needed and unused >= _IDLE_SECONDS)
@@ -138,7 +97,7 @@ class _Watched:
 
     def close(self) -> None:
         """Close the connection or return it to its pool, from any thread."""
-        _watched.discard(self)
+        sweeper.open.discard(self)
         self.connection.inc_thread_sharing()
         try:
             with suppress(Error):
@@ -149,7 +108,7 @@ class _Watched:
     def cut(self) -> None:
         """Close the connection under its thread, whose query or transaction fails. Call it with the lock."""
         connection, session = self.connection, self.connection.connection
-        was_in_transaction = self.is_in_transaction
+        was_in_transaction = self.wrapper.is_in_transaction
         if isinstance(session, psycopg.Connection) and (self._is_waiting or was_in_transaction):
             if not self._is_waiting:
                 log_left_open(connection)
@@ -162,22 +121,40 @@ class _Watched:
         self.close()
         if was_in_transaction:
             # With a new session in its place, the rest of the transaction would commit without its beginning.
-            connection.connection = self._cut_session = session
-            connection._close = self._close_after_cut
-
-    def _close_after_cut(self) -> None:
-        """Stand in for `_close()` once. A session that was cut must not go back to its pool a second time."""
-        del self.connection._close
-        if self._was_cut:
-            self.connection.connection = None
-        else:
-            self.connection._close()
+            connection.connection = self.wrapper.cut_session = session
 
 
-# The connections that are open.
-_watched: Final[set[_Watched]] = set()
-# Holds the sweeping thread while there is one.
-_sweeper: Final[dict[str, threading.Thread]] = {}
+class _Sweeper:
+    """Has the watched connections that are open, and a thread that sweeps while there are any."""
+
+    def __init__(self) -> None:
+        self.forget()
+
+    def forget(self) -> None:
+        """Forget all connections. In a forked child they are its parent's."""
+        self.open: set[_Watched] = set()
+        self._has_thread = threading.Lock()
+
+    def start(self) -> None:
+        """Start the thread, unless it runs."""
+        if self._has_thread.acquire(blocking=False):
+            try:
+                threading.Thread(target=self._run, name="tenantfair-sweep", daemon=True).start()
+            except RuntimeError:  # the system has no thread; the end of each attempt sweeps too
+                self._has_thread.release()
+
+    def _run(self) -> None:
+        try:
+            while self.open:
+                time.sleep(_SWEEP_SECONDS)
+                sweep()
+        finally:
+            self._has_thread.release()
+        if self.open:
+            self.start()
+
+
+sweeper: Final = _Sweeper()
 
 
 def on_connect(connection: Any, **_: Any) -> None:
@@ -188,8 +165,8 @@ def on_connect(connection: Any, **_: Any) -> None:
     watched = _watch_of(connection) or _Watched(connection)
     watched.begin()
     connection._tenantfair_watch = watched
-    _watched.add(watched)
-    _start_sweeper()
+    sweeper.open.add(watched)
+    sweeper.start()
 
 
 def _watch_of(connection: Any) -> _Watched | None:
@@ -199,7 +176,7 @@ def _watch_of(connection: Any) -> _Watched | None:
 
 def close_own() -> None:
     """Close the connections of this thread, which is about to end."""
-    for watched in list(_watched):
+    for watched in list(sweeper.open):
         if watched.thread == threading.get_ident():
             with watched.lock:
                 watched.close()
@@ -211,9 +188,9 @@ def before_job(helper: Helper) -> None:
         if (watched := _watch_of(connection)) is None:
             continue
         with watched.lock:
-            is_open = connection.connection is not None and watched.is_in_transaction
+            is_open = connection.connection is not None and watched.wrapper.is_in_transaction
             is_foreign = is_open and watched.owner not in (None, helper.owner)
-            if is_foreign and watched in _watched:
+            if is_foreign and watched in sweeper.open:
                 log_left_open(connection)
             if is_foreign or getattr(connection.connection, "closed", False):
                 watched.close()
@@ -233,18 +210,18 @@ def returning_pooled(*, when: Callable[[], bool]) -> Iterator[None]:
         for connection in connections.all(initialized_only=True):
             if connection.alias in unconnected and (watched := _watch_of(connection)) and when():
                 with watched.lock:
-                    if not (watched.is_in_transaction or watched.has_open_cursor):
+                    if not (watched.wrapper.is_in_transaction or watched.wrapper.has_open_cursor):
                         watched.close()
 
 
 def stop(owner: Owner) -> None:
     """Cut the work of a stopped attempt's jobs. A thread that it has started may serve other attempts."""
-    for watched in list(_watched):
+    for watched in list(sweeper.open):
         helper = owners.helpers.get(watched.thread)
         is_its_job = helper and helper.thread is None and helper.owner is watched.owner is owner
         if is_its_job and watched.lock.acquire(blocking=False):
             try:
-                if owners.helpers.get(watched.thread) is helper and watched in _watched:
+                if owners.helpers.get(watched.thread) is helper and watched in sweeper.open:
                     watched.cut()
             finally:
                 watched.lock.release()
@@ -252,42 +229,16 @@ def stop(owner: Owner) -> None:
 
 def sweep() -> None:
     """Close the connections that are due."""
-    if not _watched:
+    if not sweeper.open:
         return
-    left = sorted((each for each in list(_watched) if each.is_left), key=lambda each: -each.used_at)
+    left = sorted((each for each in list(sweeper.open) if each.is_left), key=lambda each: -each.used_at)
     for place, watched in enumerate(left):
         if watched.lock.acquire(blocking=False):
             try:
                 session = watched.connection.connection
                 if session is None or watched.connection.closed_in_transaction:
-                    _watched.discard(watched)
-                elif watched.is_left and watched in _watched:
+                    sweeper.open.discard(watched)
+                elif watched.is_left and watched in sweeper.open:
                     watched.sweep(is_crowded=place >= _MOST_IDLE)
             finally:
                 watched.lock.release()
-
-
-def forget() -> None:
-    """Forget all connections, in a forked child. They are its parent's."""
-    _watched.clear()
-    _sweeper.clear()
-
-
-def _start_sweeper() -> None:
-    thread = threading.Thread(target=_sweep_until_done, name="tenantfair-sweep", daemon=True)
-    if _sweeper.setdefault("thread", thread) is thread:
-        try:
-            thread.start()
-        except RuntimeError:  # the system has no thread; the end of each attempt sweeps too
-            _sweeper.clear()
-
-
-def _sweep_until_done() -> None:
-    try:
-        while _watched:
-            time.sleep(_SWEEP_SECONDS)
-            sweep()
-    finally:
-        _sweeper.clear()
-    if _watched:
-        _start_sweeper()

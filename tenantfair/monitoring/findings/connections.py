@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
-from tenantfair.execution import pools
+from tenantfair.execution.sessions import pools
 from tenantfair.models import WorkerStatus
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Problem, Thresholds
@@ -75,4 +75,4 @@ def _connections_of(worker: WorkerSize, allowed: int) -> int:
         # A report does not tell. A worker with that many threads has warned of them at its own start.
         event_loop = settings.event_loop or worker.concurrency > allowed
     for_tasks = pools.turns_for_loop(settings.aliases).size if event_loop else worker.concurrency
-    return _OWN_CONNECTIONS + min(worker.concurrency, for_tasks)
+    return _OWN_CONNECTIONS + min(worker.concurrency, for_tasks + (settings.event_loop_sync_connections or 0))

@@ -26,7 +26,6 @@ from tenantfair.runs import Outcome, Released
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.loop.companion import Companion
-from tenantfair.worker.loop.sessions import run_job
 from tenantfair.worker.loop.shared import SharedLoop, current_guest
 from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest
@@ -128,7 +127,7 @@ class LoopAttempt:
         SyncToAsync.context_to_thread_executor[self._sensitive] = self._companion
         owners.awaited.set(self._owner)
         current_guest.set(self.guest)
-        self._loop.admit(self.guest, partial(run_job, self._held, self._spares))
+        self._loop.admit(self.guest, partial(self._spares.run_job, self._held))
         task = self._loop.create_task(self._call(call), context=context)
         task.add_done_callback(self._on_done, context=self._loop.own_context)
 

@@ -16,9 +16,9 @@ from django.db import connections
 
 from tenantfair.execution import leftovers
 from tenantfair.execution.isolation import ThreadLocalWatch
+from tenantfair.execution.sessions.sharing import SharingSessions
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.leases import HeldLease
-from tenantfair.worker.loop.sessions import Sessions
 from tenantfair.worker.loop.spares import Spares
 
 
@@ -33,7 +33,7 @@ class Companion(Executor):
         self._jobs: queue.SimpleQueue[Callable[[], object]] | None = None
         self._watch: ThreadLocalWatch | None = None
         # Those of its thread, while it has one.
-        self.sessions: Sessions | None = None
+        self.sessions: SharingSessions | None = None
         self._farewell: Callable[[], object] | None = None
 
     @property
@@ -70,7 +70,8 @@ class Companion(Executor):
         self._watch = ThreadLocalWatch()
         control = self._held.monitor.control
         with leftovers.watching(), self._config.naming_database():
-            sessions = self.sessions = Sessions(self._held, self._spares, jobs.put)
+            sessions = self.sessions = self._spares.sessions_for(self._held)
+            sessions.submit = jobs.put
             try:
                 sessions.open()
             finally:
@@ -80,7 +81,7 @@ class Companion(Executor):
                     jobs.get()()
                 self._end(sessions, self._farewell)
 
-    def _end(self, sessions: Sessions, then: Callable[[], object]) -> None:
+    def _end(self, sessions: SharingSessions, then: Callable[[], object]) -> None:
         self._held.monitor.control.thread = self.sessions = self._jobs = self._farewell = None
         try:
             sessions.close()

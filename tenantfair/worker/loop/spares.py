@@ -2,47 +2,38 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import closing, suppress
 from contextvars import Context
 from dataclasses import dataclass, field
+from typing import Any
 
-from tenantfair.execution.connections import TaskConnections
-from tenantfair.execution.idle_sessions import IdleSessions
 from tenantfair.execution.isolation import SharedCaches
-from tenantfair.execution.turns import Turns
+from tenantfair.execution.sessions.sharing import SharingSessions
+from tenantfair.execution.sessions.store import IdleSessions
+from tenantfair.execution.sessions.turns import Turns
+from tenantfair.worker.leases import HeldLease
 
 
 @dataclass(slots=True)
 class Spares:
-    """The database sessions and cache backends that no attempt is using; safe to use from any thread."""
+    """The turns for the worker's sessions, and the unused cache backends; safe to use from any thread."""
 
-    # Which threads may have sessions.
     turns: Turns
-    shared: IdleSessions | None = None
-    _sessions: list[TaskConnections] = field(default_factory=list)
+    store: IdleSessions = field(default_factory=IdleSessions)
     _caches: list[SharedCaches] = field(default_factory=list)
-    # Counts the calls of `discard_sessions()`.
-    generation: int = 0
 
-    def take_sessions(self) -> TaskConnections:
-        """Return the sessions that were used last, or a keeper of new ones."""
-        with suppress(IndexError):
-            return self._sessions.pop()
-        return TaskConnections(self.shared)
+    def sessions_for(self, held: HeldLease) -> SharingSessions:
+        """Return the sessions of this thread, which works for `held`."""
+        sessions = SharingSessions(self.store, held.monitor.control, self.turns)
+        sessions.lease = held.lease
+        return sessions
 
-    def return_sessions(self, sessions: TaskConnections, generation: int) -> None:
-        """Keep `sessions`, unless they were taken before the last discard."""
-        if generation == self.generation:
-            self._sessions.append(sessions)
-        else:
-            sessions.close()
-
-    def discard_sessions(self) -> None:
-        """Close the idle sessions now, and the others when they are returned."""
-        self.generation += 1
-        with suppress(IndexError):
-            while True:
-                self._sessions.pop().close()
+    def run_job(self, held: HeldLease, job: Callable[..., Any], *args: Any) -> Any:
+        """Run a job of an attempt's default executor, such as a call of `asyncio.to_thread()`."""
+        with closing(self.sessions_for(held)) as sessions:
+            sessions.open()
+            return job(*args)
 
     def take_caches(self) -> SharedCaches:
         """Return backends that no other attempt has: they need not be safe to use from two threads."""

@@ -10,10 +10,11 @@ from asgiref.sync import iscoroutinefunction
 from django.db import connections
 
 from tenantfair.claim.records import Lease
-from tenantfair.execution import UnknownTask, pools
-from tenantfair.execution.idle_sessions import IdleSessions
+from tenantfair.execution import UnknownTask
 from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.resolve import find_task
+from tenantfair.execution.sessions import pools
+from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.leases import HeldLease
@@ -32,10 +33,10 @@ class Coroutines:
         config: WorkerConfig,
         isolator: Isolator,
         to_thread: Callable[[HeldLease, Completer], None],
-        shared: IdleSessions | None,
+        store: IdleSessions,
     ) -> None:
         self.log = worker_log(config.worker_id)
-        self.spares = Spares(pools.turns_for_loop(config.aliases), shared)
+        self.spares = Spares(pools.turns_for_loop(config.aliases), store)
         self._config = config
         self._isolator = isolator
         self._to_thread = to_thread
@@ -76,7 +77,6 @@ class Coroutines:
         for host in self._hosts:
             host.close()
         have_ended = [host.join(max(deadline - time.monotonic(), 0.0)) for host in self._hosts]
-        self.spares.discard_sessions()
         return all(have_ended)
 
     def _import(self, lease: Lease) -> None:

@@ -4,8 +4,8 @@ Only one waiting thread is woken at a time. It takes a lease, wakes the next thr
 runs the task. So no lease waits for a long task, and short tasks run one after the other on few threads.
 
 Python cannot clear what libraries keep in thread-locals. So a thread whose tasks have used any does not run a
-lease of another tenant: it hands the lease, its database sessions and its cache backends to a new thread and
-ends. Each tenantless run counts as a tenant of its own.
+lease of another tenant: it hands the lease and its cache backends to a new thread and ends.
+Each tenantless run counts as a tenant of its own.
 """
 
 from __future__ import annotations
@@ -16,16 +16,17 @@ import threading
 import time
 from collections import deque
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
 from tenantfair.core.errors import bounded
 from tenantfair.execution import execute, leftovers
-from tenantfair.execution.connections import TaskConnections
-from tenantfair.execution.idle_sessions import IdleSessions
 from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch
+from tenantfair.execution.sessions.store import IdleSessions
+from tenantfair.execution.sessions.task import TaskSessions
+from tenantfair.execution.sessions.turns import Turns
 from tenantfair.runs import Outcome, Retry
 from tenantfair.runs.log_facts import about, run_facts
 from tenantfair.telemetry.failures import report_failure
@@ -62,9 +63,6 @@ class _Slot:
     """What a thread hands to the thread that replaces it."""
 
     number: int
-    connections: TaskConnections
-    # The executor's generation when these sessions were opened.
-    generation: int = 0
     caches: SharedCaches = field(default_factory=SharedCaches)
 
 
@@ -75,9 +73,10 @@ class Executor:
         self.log = worker_log(config.worker_id)
         self.isolator = Isolator(config)
         self._config = config
-        self._idle = IdleSessions()
-        self._shared = self._idle if config.settings.keep_connections else None
-        self._coroutines = Coroutines(config, self.isolator, self._to_thread, self._shared)
+        self._idle = IdleSessions(keeps_unasked=config.settings.keep_connections)
+        most = config.event_loop and config.settings.event_loop_sync_connections
+        self._turns = Turns(most, keeps_room=config.settings.has_tenants) if most else None
+        self._coroutines = Coroutines(config, self.isolator, self._to_thread, self._idle)
         self._lock = threading.Lock()
         self._unstarted: deque[_Job] = deque()
         # What a waiting thread receives: True to look for a job, False to end.
@@ -110,11 +109,10 @@ class Executor:
         self._call()
 
     def discard_sessions(self) -> None:
-        """Make each thread close its database sessions before its next task: they predate an outage."""
+        """Let no later task have the present database sessions: they predate an outage."""
         with self._lock:
             self._generation += 1
         self._idle.discard()
-        self._coroutines.spares.discard_sessions()
 
     def give_back_unstarted(self) -> None:
         """Give back the leases that no thread has taken yet."""
@@ -157,19 +155,17 @@ class Executor:
     @leftovers.watching()
     def _work(self, number: int, slot: _Slot | None, first: _Job | None) -> None:
         watch = ThreadLocalWatch()
-        slot = slot or _Slot(number, TaskConnections(self._shared))
+        slot = slot or _Slot(number)
         job = first or self._next()
         while job is not None:
             with self._config.naming_database(job.using):
                 self._run(job, slot)
             previous, job = job, self._next()
             if job is not None and not job.has_tenant_of(previous) and not watch.is_clean():
-                if self._hand_over(slot, job):
-                    return
-                break
-        slot.connections.close()
+                self._hand_over(slot, job)
+                return
 
-    def _hand_over(self, slot: _Slot, job: _Job) -> bool:
+    def _hand_over(self, slot: _Slot, job: _Job) -> None:
         """Start a new thread for `slot` and `job`. If the system has none, give the lease back."""
         try:
             # Under the lock, or the new thread could be replaced in turn before it is listed.
@@ -181,8 +177,6 @@ class Executor:
             message = "Run %s could not be started: the system has no thread for it"
             self.log.error("launch_failed", message, lease.run_id, **run_facts(lease))
             job.completer.give_back(job.held)
-            return False
-        return True
 
     def _call(self) -> None:
         """Wake a waiting thread, unless one has been woken already. Call it after adding a job."""
@@ -208,17 +202,9 @@ class Executor:
         held, started = job.held, time.monotonic()
         outcome: Outcome = Retry(held.lease, _LOST)
         try:
-            try:
-                if slot.generation != (generation := self._generation):
-                    slot.generation = generation
-                    slot.connections.close()
-                slot.connections.before_task(held.monitor.control)
+            with closing(TaskSessions(self._idle, held.monitor.control, self._turns)) as sessions:
+                sessions.open()
                 outcome = self._attempt(job, slot)
-            finally:
-                slot.connections.after_task()
-                if held.monitor.control.is_asked:
-                    # The cancellation of a query may still be on its way to one of these sessions.
-                    slot.connections.close()
             if held.harm is not None:
                 job.completer.context.marks.add(held.lease, held.harm)
         except BaseException as error:  # the last resort: the lease must get an outcome
@@ -240,7 +226,7 @@ class Executor:
         held = job.held
         if self.isolator.wants(held.lease):
             self._idle.make_room()
-            return self.isolator.run(held, job.completer.context, slot.generation)
+            return self.isolator.run(held, job.completer.context, self._generation)
         attempt = partial(
             execute,
             held.lease,

@@ -25,10 +25,10 @@ from django.db import connections
 
 from tenantfair import metrics
 from tenantfair.execution import leftovers
-from tenantfair.execution.connections import disconnect
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.execution.interrupting import in_thread, interrupt, interrupt_softly
+from tenantfair.execution.sessions import task as sessions
 from tenantfair.runs import Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.telemetry.failures import flush_reports
@@ -189,7 +189,7 @@ class Timeouts(Service):
             self._on_damage(held)
             # The other tasks may be waiting for its row locks, and the process waits for those tasks.
             if (thread := held.monitor.control.thread) is not None:
-                disconnect(thread)
+                sessions.running.disconnect(thread)
         else:
             message = "Run %s does not stop; its thread is abandoned"
             self.log.error("task_stuck", message, held.lease.run_id, **run_facts(held.lease))
@@ -208,7 +208,7 @@ class Timeouts(Service):
                 # An open transaction must not commit after this outcome. It may also lock the run's row, or
                 # a row that a receiver of the failure writes.
                 if (thread := held.monitor.control.thread) is not None:
-                    disconnect(thread)
+                    sessions.running.disconnect(thread)
                 leftovers.stopper(held.monitor.control)()
             # Decide all before storing any: a run that is given back can start elsewhere at once.
             with self.config.naming_database():

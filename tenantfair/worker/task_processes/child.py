@@ -23,14 +23,15 @@ from tenantfair import __version__, frameworks
 from tenantfair.conf import get_settings
 from tenantfair.core.task_options import options_of
 from tenantfair.db import sqlstates
-from tenantfair.execution import LeaseMonitor, UnknownTask, execute, leftovers, pools
-from tenantfair.execution.connections import TaskConnections, disconnect_waiting
+from tenantfair.execution import LeaseMonitor, UnknownTask, execute, leftovers
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.idle_sessions import IdleSessions
 from tenantfair.execution.interrupting import interrupt, interrupt_softly
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.leftovers import processes
 from tenantfair.execution.resolve import find_task
+from tenantfair.execution.sessions import pools
+from tenantfair.execution.sessions.store import IdleSessions
+from tenantfair.execution.sessions.task import TaskSessions, running
 from tenantfair.metrics import store
 from tenantfair.runs import Outcome
 from tenantfair.runs.progress import Report
@@ -54,9 +55,8 @@ class Child:
         self._answers: queue.SimpleQueue[bool] = queue.SimpleQueue()
         # A message can take several writes, and another must not come between them.
         self._sending = threading.Lock()
-        self._idle = IdleSessions()
         keeps = setup.keeps_sessions and not setup.is_single_use and get_settings().keep_connections
-        self._sessions, self._caches = TaskConnections(self._idle if keeps else None), SharedCaches()
+        self._idle, self._caches = IdleSessions(keeps_unasked=keeps), SharedCaches()
         self._generation = self._attempts = 0
         self._accepted_paths: set[str] = set()
         # The state of the current attempt, or of the last.
@@ -79,7 +79,6 @@ class Child:
                 setup = setup._replace(max_tasks=setup.max_tasks or tasks, max_rss=setup.max_rss or size)
             self._setup = setup
             stack.enter_context(leftovers.watching())
-            stack.callback(self._sessions.close)
             stack.callback(self._idle.discard)
             stops.install()
             self._send(__version__)
@@ -95,11 +94,12 @@ class Child:
         if order.generation != self._generation:
             self._generation = order.generation
             self._close_sessions()
-        self._sessions.before_task(control)
+        sessions = TaskSessions(self._idle, control)
+        sessions.open()
         outcome = self._reason_to_decline(order.lease.task_path) or self._execute(order)
         must_exit = setup.is_single_use or control.is_asked  # an interruption can leave any lock taken
         try:
-            self._sessions.after_task()
+            sessions.close()
             if not setup.keeps_sessions:
                 self._close_sessions()
             sys.stdout.flush()
@@ -126,7 +126,6 @@ class Child:
             return leftovers.ending(monitor.control, attempt)
 
     def _close_sessions(self) -> None:
-        self._sessions.close()
         self._idle.discard()
         pools.open_on_demand()
 
@@ -200,7 +199,7 @@ class Child:
             case Request.LOSE:
                 self._monitor.lost.set()
             case messages.Silent(alias):
-                disconnect_waiting(alias)
+                running.disconnect_waiting(alias)
             case bool():
                 self._answers.put(message)
         return message is not Request.EXIT

@@ -28,8 +28,8 @@ from django.core.cache import caches
 from django.db import connections
 
 from tenantfair import frameworks
-from tenantfair.execution import pools
 from tenantfair.execution.interrupting import in_thread
+from tenantfair.execution.sessions import pools
 from tenantfair.telemetry.failures import flush_reports, skip_unread_framework_records
 from tenantfair.worker.task_processes.child import Child
 from tenantfair.worker.task_processes.messages import EXIT_SECONDS, START_SECONDS, Setup

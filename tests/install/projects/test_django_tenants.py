@@ -143,6 +143,7 @@ FILES = {
     "notes/threaded.py": """
         import asyncio
         from concurrent.futures import ThreadPoolExecutor
+        from threading import Thread
         from asgiref.sync import sync_to_async
         from django.core.cache import cache
         from django_tenants.utils import schema_context
@@ -173,6 +174,14 @@ FILES = {
         @task
         async def insensitive(tenant):
             return await sync_to_async(look, thread_sensitive=False)(tenant)
+
+        @task
+        def plain():
+            seen = [POOL.submit(where.call).result()]
+            thread = Thread(target=lambda: seen.append(where.call()))
+            thread.start()
+            thread.join()
+            return seen
 
         @task
         def pool(tenant):
@@ -263,6 +272,18 @@ FILES = {
                 for tenant, result in made:
                     found[tenant].append(runs.get(result.id).result)
             return found | {"afterwards": threaded.POOL.submit(tasks.where.call).result()}
+
+        def in_plain_threads():
+            from django.test import override_settings
+
+            found = []
+            for options in ({"THREADS_INHERIT_SCHEMA": True}, {}):
+                with override_settings(TENANTFAIR=settings.TENANTFAIR | options):
+                    for tenant, work in (("acme", Worker(until_idle=True).run), ("globex", drain)):
+                        made = threaded.plain.using(tenant=tenant).enqueue()
+                        work()
+                        found.append(runs.get(made.id).result[1])
+            return [found, threaded.POOL.submit(tasks.where.call).result()]
 
         def enqueue_in_acme():
             with schema_context("acme"):
@@ -394,6 +415,10 @@ def test_the_schema_follows_a_task_into_the_jobs_of_a_thread_pool(project):
         "globex": [["globex", "globex"]] * 12,
         "afterwards": "public",
     }
+
+
+def test_a_plain_thread_inherits_the_schema_on_request_and_the_thread_of_a_pool_never(project):
+    assert project.evaluate("in_plain_threads") == [["acme", "globex", "public", "public"], "public"]
 
 
 def test_coroutines_that_share_one_connection_stay_in_their_schemas(project):

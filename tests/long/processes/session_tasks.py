@@ -4,7 +4,7 @@ from celery import Celery
 from django.db import connection
 
 from tenantfair.compat import task
-from tenantfair.execution import idle_sessions
+from tenantfair.execution.sessions import store
 from tests.long.processes import ledger
 
 app = Celery("sessions", broker="tenantfair://", set_as_current=False)
@@ -16,7 +16,7 @@ def tenant_of(name, args, kwargs):
 
 @task
 def look(idle_seconds=600):
-    idle_sessions.IDLE_SECONDS = idle_seconds
+    store.IDLE_SECONDS = idle_seconds
     with connection.cursor() as cursor:
         cursor.execute("SELECT pg_backend_pid(), nullif(current_setting('app.tenant', true), '')")
         session, left = cursor.fetchone()

@@ -13,7 +13,7 @@ from django.db.models.functions import Now
 from tenantfair import runs
 from tenantfair.backend import task_options
 from tenantfair.compat import task
-from tenantfair.execution import pools, turns
+from tenantfair.execution.sessions import pools, turns
 from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tests.support.worker_parts import GATES, running, until
@@ -276,3 +276,29 @@ def test_a_run_that_has_given_its_session_up_outwaits_those_that_have_not_begun(
         assert all_complete([begun, new])
 
     assert len(Run.objects.get(run_id=begun).worker_ids) == 1
+
+
+@once
+@task
+def query_and_block(name):
+    count_sessions()
+    GATES.wait(name)
+
+
+@pytest.mark.parametrize("line", ["closed", "persistent"], indirect=True)
+def test_synchronous_tasks_have_a_bound_of_their_own_and_leave_room_for_other_tenants(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {
+        "EVENT_LOOP_SYNC_CONNECTIONS": 4,
+        "DEFAULT_MAX_ACTIVE_RUNS": 99,
+    }
+    flood = [runs.enqueue(query_and_block, args=["flood"], tenant_id="acme") for _ in range(12)]
+    GATES["quiet"].set()
+
+    with running(worker := Worker(event_loop=True)):
+        until(lambda: len(worker._executor._turns.waiting) == 10, "all but two wait")
+        quiet = runs.enqueue(query_and_block, args=["quiet"], tenant_id="globex")
+        assert end_of(quiet).status == "completed"
+        GATES["flood"].set()
+        assert {end_of(each).status for each in flood} == {"completed"}
+
+    assert max(tasks.SEEN) <= 3

@@ -46,14 +46,18 @@ MUTANTS = (
     Mutant(
         "isolate-session",
         "A task gets a database session in the state of a new one.",
-        PythonFunction("tenantfair.execution.connections._reset", "_send(session, b'DISCARD ALL')", "pass"),
+        PythonFunction(
+            "tenantfair.execution.sessions.reuse._reset", "_send(session, b'DISCARD ALL')", "pass"
+        ),
         "execution/test_isolation.py::TestConnections::test_a_session_is_in_the_state_of_a_new_one[sync-globex-for ever]",
     ),
     Mutant(
         "isolate-transaction",
         "A task that leaves a transaction open has failed.",
         PythonFunction(
-            "tenantfair.execution.connections.OpenTransactions.roll_back_new", "return lost", "return []"
+            "tenantfair.execution.sessions.transactions.OpenTransactions.roll_back_new",
+            "return lost",
+            "return []",
         ),
         "execution/test_isolation.py::TestConnections::test_a_transaction_left_open_is_a_failed_attempt_that_says_why[sync-atomic-never]",
     ),
@@ -169,9 +173,9 @@ MUTANTS = (
         "session-kept",
         "A coroutine keeps a session that it has changed.",
         PythonFunction(
-            "tenantfair.worker.loop.session_state.may_change_session", "not _PLAIN.match(sql)", "False"
+            "tenantfair.execution.sessions.wrapper.may_change_session", "not _PLAIN.match(sql)", "False"
         ),
-        "worker/loop/test_session_state.py::test_any_other_statement_may_change_it",
+        "execution/test_wrapper.py::test_any_other_statement_may_change_it",
     ),
     Mutant(
         "reserve-late-loans",

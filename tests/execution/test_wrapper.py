@@ -3,9 +3,9 @@
 from django.db.models import Count
 from psycopg.sql import SQL
 
+from tenantfair.execution.sessions.wrapper import may_change_session
 from tenantfair.models import Run
 from tenantfair.sql import statement
-from tenantfair.worker.loop.session_state import may_change_session
 
 
 def test_queries_of_tables_and_the_packages_own_statements_leave_a_session_as_it_was():

@@ -10,9 +10,8 @@ One turn covers all the pools that are too small, so tasks that use two of them 
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import partial
 from typing import Any, Final
 
 import psycopg
@@ -22,8 +21,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from tenantfair.claim.records import Lease
 from tenantfair.conf import get_settings
 from tenantfair.db import internals
-from tenantfair.execution.control import CallControl
-from tenantfair.execution.turns import Turn, Turns
+from tenantfair.execution.sessions.turns import Turns
 from tenantfair.runs import Outcome
 
 # The size of a psycopg pool for which none is given.
@@ -86,17 +84,12 @@ def open_on_demand() -> None:
         options["pool"] = {**(stated if isinstance(stated, Mapping) else {}), "min_size": 0, "max_size": size}
 
 
-def get_patiently(thread: int, control: CallControl, connection: Any, params: dict[str, Any]) -> Any:
-    """Take a session from the pool for the task in `thread`, once it is that task's turn.
+def get_patiently(pool: Any, connect: Callable[[], Any]) -> Any:
+    """Return `connect()`, which takes a session from `pool`.
 
     A pool grows by one session at a time, so the last of many tasks can wait longer than the pool's timeout
     although the server answers. The timeout still ends a wait during which the pool got no further.
     """
-    connect = partial(type(connection).get_new_connection, connection, params)
-    if (pool := connection.pool) is None:  # the task has changed the settings
-        return connect()
-    if (lease := _leases.get(thread)) is not None:
-        take_turn(thread, Turn(lease, control, is_urgent=control.is_asked), connection.alias)
     while True:
         before = _sessions_begun(pool)
         try:
@@ -107,22 +100,17 @@ def get_patiently(thread: int, control: CallControl, connection: Any, params: di
 
 
 def admit(lease: Lease) -> Outcome | None:
-    """Note that this thread is about to call the task of `lease`. Return an outcome if it must not."""
-    if not _fitter.small:
-        return None
-    _leases[threading.get_ident()] = lease
-    return _turns.admit(lease)
+    """Return an outcome for a run that has been put off, and would still find no room in the small pools."""
+    return _turns.admit(lease) if _fitter.small else None
 
 
-def take_turn(thread: int, turn: Turn, alias: str) -> None:
-    """Wait until `thread` may use the pool of `alias`, if that is too small for all. See `Turns.take()`."""
-    if alias in _fitter.small:
-        _turns.take(thread, turn, alias)
+def small_pool_turns(alias: str) -> Turns | None:
+    """Return the turns for the pool of `alias`, if that is too small for all tasks."""
+    return _turns if alias in _fitter.small else None
 
 
 def end_turn(thread: int) -> None:
     """Let another task use the small pools, after the task in `thread` has returned its sessions."""
-    _leases.pop(thread, None)
     _turns.end(thread)
 
 
@@ -177,8 +165,6 @@ class _Fitter:
 
 _fitter: Final = _Fitter()
 _turns: Final = Turns(1)
-# By thread, the lease of its task.
-_leases: Final[dict[int, Lease]] = {}
 
 
 def _stated_size(stated: Any) -> object:

@@ -1,0 +1,184 @@
+"""Decides whether a session may serve the next task, and resets it for that.
+
+A session behind a pooler such as PgBouncer may not. DISCARD ALL would remove what the pooler has set up, and
+in transaction mode it would reach a server session that other clients share. can_be_reset.sql lists others.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+import psycopg
+from django.db import connections
+from psycopg.pq import ExecStatus
+from psycopg.pq.abc import PGresult
+from psycopg.rows import tuple_row
+
+from tenantfair.conf import is_set
+from tenantfair.db import internals
+from tenantfair.db.deadlines import Deadline
+from tenantfair.sql import statement
+
+# Only a new session follows ALTER ROLE or a changed address, and frees the server's caches.
+LIFETIME_SECONDS: Final = 60.0
+# For how long a search of a database's catalog is trusted. It is too slow to repeat for each session.
+CATALOG_SECONDS: Final = 10.0
+# A session that takes longer for its reset or its check is given up.
+_ANSWER_SECONDS: Final = 2.0
+_NEW_SESSION: Final = {"autocommit": True, "read_only": None, "deferrable": None, "row_factory": tuple_row}
+
+
+class Origin:
+    """Where and when a session was opened, and in what state. It is kept on the driver's object."""
+
+    def __init__(self, connection: Any) -> None:
+        self.alias: str = connection.alias
+        self.target = target_of(connection)
+        self.pid, self.opened_at = os.getpid(), time.monotonic()
+        self.close_at: float | None = connection.close_at
+        self.isolation_level = getattr(connection, "isolation_level", None)
+        # Whether the project's settings ask for a session that outlives a task.
+        self.is_lasting = connection.settings_dict["CONN_MAX_AGE"] != 0 or is_pooled(connection)
+        self.is_resettable = False
+        # The name belongs to the saved state. The value comes last, because the task may be interrupted.
+        connection.connection._tenantfair_origin = None
+        self.restore_driver = internals.save_driver_state(connection.connection)
+        connection.connection._tenantfair_origin = self
+
+    @property
+    def is_too_old(self) -> bool:
+        """Whether the session has reached its age. Django's pool has a limit of its own."""
+        end = self.close_at if self.is_lasting else self.opened_at + LIFETIME_SECONDS
+        return end is not None and time.monotonic() >= end
+
+
+@dataclass(slots=True)
+class Target:
+    """What is known about the database behind a `target_of()`."""
+
+    is_resettable: bool = True
+    reads_custom_settings: bool = True
+    searched_at: float = -math.inf
+
+
+def origin_of(session: object) -> Origin | None:
+    """Return the origin of a session that a task or a pool has opened."""
+    return getattr(session, "_tenantfair_origin", None)
+
+
+def target_of(connection: Any) -> str:
+    """Return what `connection` would connect to. Some projects switch tenants by changing `settings_dict`."""
+    keys = ("NAME", "USER", "HOST", "PORT", "OPTIONS")
+    return repr([connection.alias, *(connection.settings_dict[key] for key in keys)])
+
+
+def is_pooled(connection: Any) -> bool:
+    """Return whether the sessions of `connection` come from Django's pool."""
+    return connection.vendor == "postgresql" and bool(connection.settings_dict["OPTIONS"].get("pool"))
+
+
+def reset_for_next_task(connection: Any, origin: Origin, targets: dict[str, Target] | None = None) -> bool:
+    """Return whether the session of `connection` may serve the next task, and reset it if so.
+
+    One that Django would close is kept only with `targets`, in which the findings about databases are noted.
+    """
+    session, known = connection.connection, Target()
+    if origin.alias not in connections.settings or (origin.is_too_old and not is_pooled(connection)):
+        return False
+    # A handler that a receiver of `connection_created` has added cannot be told from a task's.
+    if internals.has_handlers(session):
+        return False
+    if not origin.is_lasting:
+        if targets is None or _has_own_way_to_connect(type(connection)):
+            return False
+        known = targets.setdefault(origin.target, known)
+    try:
+        with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
+            session.rollback()
+            if known.is_resettable and not origin.is_resettable:
+                known.is_resettable = origin.is_resettable = _can_be_reset(session)
+            is_reset = known.is_resettable and _reset(connection, origin)
+    except psycopg.Error:
+        return False
+    if not is_reset or deadline.expired:
+        return False
+    # No reset makes a custom setting NULL again.
+    return origin.is_lasting or is_set("KEEP_CONNECTIONS") or not _reads_custom_settings(session, known)
+
+
+def prepare_for_pool(connection: Any) -> None:
+    """Make a session what the pool first made it, or else have the pool replace it."""
+    if (session := connection.connection) is None:
+        return
+    origin = origin_of(session)
+    with suppress(psycopg.Error):
+        if origin and reset_for_next_task(connection, origin) and resume(session, connection.timezone_name):
+            connection._configure_connection(session)
+            return
+    internals.expire_pooled(session)
+
+
+def resume(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
+    """Prepare a session for use after its reset. Return False if it does not answer."""
+    zone = time_zone.encode() if time_zone else None
+    try:
+        with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
+            _send(session, statement("restore_session").encode(), zone)
+    except psycopg.Error:
+        return False
+    return not deadline.expired
+
+
+def _reset(connection: Any, origin: Origin) -> bool:
+    """Discard the state of the session and of the driver. Return False if that is not possible."""
+    session, level = connection.connection, connection.settings_dict["OPTIONS"].get("isolation_level")
+    for name, value in {**_NEW_SESSION, "isolation_level": level}.items():
+        if getattr(session, name) != value:
+            setattr(session, name, value)
+    origin.restore_driver(session)
+    if connection._named_cursor_idx and _send(session, statement("named_cursors").encode()).ntuples:
+        # An abandoned iterator() closes its cursor when it is collected, in the middle of another task.
+        return False
+    if internals.has_prepared(session):
+        with session.transaction(force_rollback=True):
+            pass  # a rollback makes psycopg forget those statements
+    _send(session, b"DISCARD ALL")
+    for _ in session.notifies(timeout=0):
+        pass
+    return True
+
+
+def _has_own_way_to_connect(backend: Any) -> bool:
+    """Return whether the backend may choose a tenant's database, or set up what the reset removes."""
+    methods = (backend.get_connection_params, backend.get_new_connection)
+    return not all(getattr(method, "__module__", "").startswith("django.") for method in methods)
+
+
+def _can_be_reset(session: psycopg.Connection[Any]) -> bool:
+    """Return whether DISCARD ALL makes the session like a new one. A pooler reports its own process id."""
+    reply = _send(session, statement("can_be_reset").encode())
+    return (reply.get_value(0, 0), reply.get_value(0, 1)) == (b"%d" % session.pgconn.backend_pid, b"t")
+
+
+def _reads_custom_settings(session: psycopg.Connection[Any], known: Target) -> bool:
+    """Return whether the database's own objects read a custom setting. No answer counts as yes."""
+    if time.monotonic() - known.searched_at >= CATALOG_SECONDS:
+        answer = None
+        with suppress(psycopg.Error), Deadline(lambda: session, _ANSWER_SECONDS):
+            answer = _send(session, statement("reads_custom_settings").encode()).get_value(0, 0)
+        known.reads_custom_settings, known.searched_at = answer != b"f", time.monotonic()
+    return known.reads_custom_settings
+
+
+def _send(session: psycopg.Connection[Any], command: bytes, *values: bytes | None) -> PGresult:
+    """Run a command for a fraction of the CPU time of a cursor."""
+    # The compiled psycopg 3.2 accepts only a list.
+    reply = session.pgconn.exec_params(command, list(values)) if values else session.pgconn.exec_(command)
+    if reply.status == ExecStatus.FATAL_ERROR:
+        raise psycopg.OperationalError("the session cannot be used again")
+    return reply

@@ -1,0 +1,140 @@
+"""Keeps the sessions that wait for a task.
+
+The threads of a process share them, and the newest is used first. A session under `CONN_MAX_AGE` waits until
+it has that age. One that Django would have closed waits only for as long as tasks follow one another.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import psycopg
+
+from tenantfair.execution.sessions import reuse
+from tenantfair.execution.sessions.reuse import Origin, Target
+
+# Below the five seconds for which DROP DATABASE and CREATE DATABASE ... TEMPLATE wait for other sessions.
+IDLE_SECONDS: Final = 3.0
+_CHECK_SECONDS: Final = 0.5
+# Each costs every task a connection object.
+_MOST_ALIASES: Final = 8
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Idle:
+    session: psycopg.Connection[Any]
+    origin: Origin
+    since: float = field(default_factory=time.monotonic)
+
+    def has_expired(self) -> bool:
+        return (
+            self.origin.is_too_old
+            if self.origin.is_lasting
+            else time.monotonic() >= self.since + IDLE_SECONDS
+        )
+
+
+class IdleSessions:
+    """Safe to use from any thread. Without `keeps_unasked`, it keeps only what `CONN_MAX_AGE` asks for."""
+
+    def __init__(self, *, keeps_unasked: bool = False) -> None:
+        self._targets: dict[str, Target] | None = {} if keeps_unasked else None
+        # Whoever removes an entry owns its session. Tasks take no lock for that: they may be interrupted.
+        self._idle: dict[_Idle, bool] = {}
+        self._lasting_aliases: set[str] = set()
+        self._recent_aliases: tuple[str, ...] = ()
+        self._discarded_at = 0.0
+        self._lock = threading.Lock()
+        self._is_watched = False
+
+    @property
+    def aliases(self) -> set[str]:
+        """The aliases for which a task may find a session here."""
+        return self._lasting_aliases.union(self._recent_aliases)
+
+    def offer(self, connection: Any, is_stopped: Callable[[], bool]) -> None:
+        """Take the session from `connection` if it may serve the next task."""
+        if (origin := reuse.origin_of(session := connection.connection)) is None or reuse.is_pooled(
+            connection
+        ):
+            return
+        # The cancellation of a stopped task's query may still be on its way.
+        if not reuse.reset_for_next_task(connection, origin, self._targets) or is_stopped():
+            return
+        with self._lock:
+            if origin.opened_at > self._discarded_at and (origin.close_at is None or self._watch()):
+                connection.connection = None
+                self._idle[_Idle(session, origin)] = True
+                if origin.is_lasting:
+                    self._lasting_aliases.add(origin.alias)
+                elif origin.alias not in self._recent_aliases:
+                    self._recent_aliases = (origin.alias, *self._recent_aliases)[:_MOST_ALIASES]
+
+    def take(self, connection: Any) -> psycopg.Connection[Any] | None:
+        """Remove and return the newest session for `connection`, if that is still good."""
+        target = reuse.target_of(connection)
+        for idle in reversed(self._idle.copy()):
+            if idle.origin.target == target and self._remove(idle):
+                if not idle.has_expired() and reuse.resume(idle.session, connection.timezone_name):
+                    connection.close_at = idle.origin.close_at
+                    connection.isolation_level = idle.origin.isolation_level
+                    return idle.session
+                idle.session.close()
+                break
+        return None
+
+    def make_room(self, alias: str | None = None, target: str | None = None) -> None:
+        """Close one session for another target than a new one's. Other aliases keep those that last."""
+        for idle in sorted(self._idle.copy(), key=lambda each: each.origin.alias != alias):
+            origin = idle.origin
+            if (
+                origin.target != target
+                and (origin.alias == alias or not origin.is_lasting)
+                and self._remove(idle)
+            ):
+                idle.session.close()
+                return
+
+    def forget(self, alias: str) -> None:
+        """Close the sessions of an alias that no longer exists."""
+        self._lasting_aliases.discard(alias)
+        self._close(lambda idle: idle.origin.alias == alias)
+
+    def discard(self) -> None:
+        """Close the idle sessions now, and those in use when they are offered."""
+        with self._lock:
+            self._discarded_at = time.monotonic()
+            self._close(lambda _: True)
+
+    def _remove(self, idle: _Idle) -> bool:
+        # If a task has forked this process, the session is its parent's.
+        return idle.origin.pid == os.getpid() and self._idle.pop(idle, False)
+
+    def _close(self, is_due: Callable[[_Idle], bool]) -> None:
+        for idle in self._idle.copy():
+            if is_due(idle) and self._remove(idle):
+                idle.session.close()
+
+    def _watch(self) -> bool:
+        """Have a thread close the sessions in time. Return False if the system has none."""
+        if not self._is_watched:
+            try:
+                threading.Thread(target=self._expire, name="tenantfair-sessions", daemon=True).start()
+            except RuntimeError:
+                return False
+            self._is_watched = True
+        return True
+
+    def _expire(self) -> None:
+        while True:
+            time.sleep(_CHECK_SECONDS)
+            with self._lock:
+                self._close(_Idle.has_expired)
+                if not self._idle:
+                    self._recent_aliases, self._is_watched = (), False
+                    return

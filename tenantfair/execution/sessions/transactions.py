@@ -1,0 +1,108 @@
+"""Finds and rolls back the transactions that a task leaves open."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from typing import NamedTuple
+
+import psycopg
+from django.db import Error, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from psycopg.pq import TransactionStatus
+
+from tenantfair.db import Database
+from tenantfair.exceptions import TransactionLeftOpen
+from tenantfair.execution.sessions.queries import cancel_queries, is_busy
+from tenantfair.telemetry.logs import EventLog
+
+log = EventLog(logging.getLogger("tenantfair.worker"))
+
+
+class _State(NamedTuple):
+    atomic_blocks: int = 0
+    in_transaction: bool = False
+
+
+class OpenTransactions:
+    """Rolls back the transactions that a task leaves open. Create it before the task.
+
+    Transactions that are open at that time are left alone. Only a test's `drain()` has any.
+    """
+
+    def __init__(self) -> None:
+        self._before = {
+            connection.alias: _State(len(connection.atomic_blocks), in_transaction(connection))
+            for connection in connections.all(initialized_only=True)
+        }
+
+    def end(self, *, has_failed: bool) -> None:
+        """Leave usable connections to the hooks. Raises `TransactionLeftOpen` if a success has lost work."""
+        aliases = self.roll_back_new()
+        close_broken(connections.all(initialized_only=True))
+        if aliases and not has_failed:
+            raise TransactionLeftOpen(
+                f"the task ended with a transaction open on {', '.join(map(repr, aliases))}; its writes"
+                " were rolled back. Commit, or leave the atomic block, before the task ends."
+            ) from None
+
+    def roll_back_new(self) -> list[str]:
+        """Roll back the transactions that the task began, and return the aliases on which work was lost."""
+        lost = []
+        for connection in connections.all(initialized_only=True):
+            before = self._before.get(connection.alias, _State())
+            blocks = connection.atomic_blocks[before.atomic_blocks :]
+            if not blocks and (before.in_transaction or not in_transaction(connection)):
+                continue
+            log_left_open(connection)
+            try:
+                if blocks or not _has_only_read(connection):
+                    lost.append(connection.alias)
+                for block in reversed(blocks):
+                    connection.set_rollback(True)
+                    block.__exit__(None, None, None)
+                if not before.in_transaction and in_transaction(connection):
+                    connection.rollback()
+                    connection.set_autocommit(connection.settings_dict["AUTOCOMMIT"])
+            except Error:
+                connection.close()
+        return lost
+
+
+def close_broken(opened: Iterable[BaseDatabaseWrapper]) -> None:
+    """Close the connections whose session is lost, or was interrupted in a query. Django opens new ones."""
+    for connection in opened:
+        session = connection.connection
+        if isinstance(session, psycopg.Connection) and (session.closed or is_busy(session)):
+            cancel_queries([session])
+            connection.close()
+
+
+def log_left_open(connection: BaseDatabaseWrapper) -> None:
+    """Warn that a task's open transaction on `connection` is being rolled back."""
+    message = "A transaction was left open on %r after a task; it is rolled back"
+    log.warning("transaction_left_open", message, connection.alias)
+
+
+def in_transaction(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether a transaction is open: by `atomic()`, with autocommit off, or by a plain BEGIN."""
+    session = connection.connection
+    if connection.in_atomic_block or session is None:
+        return connection.in_atomic_block
+    if connection.vendor != "postgresql":
+        manual = connection.settings_dict["AUTOCOMMIT"] and not connection.autocommit
+        return bool(getattr(session, "in_transaction", manual))
+    if is_busy(session):  # the status does not tell then
+        return not session.autocommit
+    # A closed session has the status UNKNOWN.
+    return session.pgconn.transaction_status not in {TransactionStatus.IDLE, TransactionStatus.UNKNOWN}
+
+
+def _has_only_read(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether this is the transaction that any read begins on an alias with AUTOCOMMIT off."""
+    if connection.settings_dict["AUTOCOMMIT"] or connection.vendor != "postgresql":
+        return False
+    try:
+        return bool(Database(connection.alias).value("has_only_read"))
+    except Error:
+        return False

@@ -22,6 +22,7 @@ __version__ = "0.5.0"
 _LAZY = {
     "task": "tenantfair.decorator",
     "RunContext": "tenantfair.execution",
+    "process_kind": "tenantfair.process_kinds",
     "InvalidTask": "tenantfair.compat",
 }
 

@@ -45,6 +45,15 @@ class TenantFairConfig(AppConfig):
         _require_psycopg()
         super().__init__(*args, **kwargs)
 
+    def import_models(self) -> None:
+        super().import_models()
+        from tenantfair.conf import is_set
+
+        # Here, because an earlier app may send a task in its `ready()`.
+        with suppress(ImportError, TypeError):  # the system checks report it
+            if is_set("CELERY"):
+                import_module("tenantfair.contrib.celery.aliases").register()
+
     def ready(self) -> None:
         from tenantfair import checks, compat, frameworks, metrics, policy, schema
         from tenantfair.db import integrations

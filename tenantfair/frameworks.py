@@ -40,6 +40,14 @@ class Framework:
         """Return the messages of the system checks that need no database."""
         return []
 
+    def check_deployment(self) -> list[CheckMessage]:
+        """Return the further messages of `check --deploy`."""
+        return []
+
+    def has_time_limit(self) -> bool:
+        """Return whether its own settings give all its tasks a time limit."""
+        return False
+
     def check_runs(self, aliases: Sequence[str]) -> list[CheckMessage]:
         """Return the messages of the system checks about the runs on these databases."""
         return []
@@ -89,6 +97,10 @@ class Framework:
 
     def on_poisoned(self, run_id: UUID, alias: str) -> None:
         """Handle a run that a claim or a reap has poisoned. Claims wait for it, so it must call no hook."""
+
+    def on_cancelling(self, runs: QuerySet[Any]) -> Callable[[], None] | None:
+        """Handle runs in the transaction that cancels them. The result is called after `on_cancelled()`."""
+        return None
 
     def on_cancelled(self, runs: QuerySet[Any]) -> None:
         """Handle runs that were cancelled, in the process that did so and after its commit."""

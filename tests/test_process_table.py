@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from tenantfair import process_table
-from tenantfair.worker.process.watchdog_process import exists
+from tenantfair.worker.system.watchdog_process import exists
 
 PID = 4711
 

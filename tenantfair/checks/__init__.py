@@ -229,12 +229,15 @@ def check_deployment(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[
     settings = _settings()
     if settings is None or _is_dormant(settings):
         return []
-    messages: list[CheckMessage] = []
+    others = _frameworks()
+    messages = [message for framework in others for message in framework.check_deployment()]
     if "completed" not in settings.retention:
         detail = "TENANTFAIR['RETENTION'] has no age for completed runs, so they are never deleted"
         messages.append(_warning("tenantfair.W009", detail))
-    if settings.default_timeout is None:
-        detail = "TENANTFAIR['DEFAULT_TIMEOUT'] is not set, so a task that hangs never frees its thread"
+    are_limited = others and all(framework.has_time_limit() for framework in others)
+    if settings.default_timeout is None and (not are_limited or any(_our_entries())):
+        task = "task of django.tasks" if are_limited else "task"
+        detail = f"TENANTFAIR['DEFAULT_TIMEOUT'] is not set, so a {task} that hangs never frees its thread"
         messages.append(_warning("tenantfair.W010", detail))
     return messages
 

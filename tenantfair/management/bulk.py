@@ -40,7 +40,7 @@ from tenantfair.runs import TENANTLESS, BulkResult
 from tenantfair.runs.selection import databases_with_runs, scope_key_of, select, state_names
 from tenantfair.runs.states import Transition, Word
 from tenantfair.tenants import tenant_text
-from tenantfair.worker.process.signals import LastStop
+from tenantfair.worker.system.signals import LastStop
 
 R = TypeVar("R")
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from django.db import IntegrityError, OperationalError, transaction
-from django.db.models import JSONField, Value
+from django.db.models import JSONField, QuerySet, Value
 from django.db.models.functions import Cast, Now
 
 from tenantfair import databases, frameworks
@@ -57,15 +57,23 @@ def cancel_unannounced(run_id: UUID, *, using: str) -> RunView:
 
 
 def announce_cancelled(task_paths: Mapping[int, str], alias: str | None) -> None:
-    """After the commit, tell the frameworks of their cancelled runs, which are given by primary key."""
+    """Tell the frameworks of the runs, given by primary key, that this transaction cancels."""
+    if not any(map(frameworks.is_foreign, task_paths.values())):
+        return
+    for framework in frameworks.enabled().values():
+        if own := [pk for pk, path in task_paths.items() if frameworks.owner(path) is framework]:
+            _announce_to(framework, Run.objects.using(alias).filter(pk__in=own))
+
+
+def _announce_to(framework: frameworks.Framework, cancelled: QuerySet[Run]) -> None:
+    afterwards = framework.on_cancelling(cancelled.all())
 
     def announce() -> None:
-        for framework in frameworks.enabled().values():
-            if own := [pk for pk, path in task_paths.items() if frameworks.owner(path) is framework]:
-                framework.on_cancelled(Run.objects.using(alias).filter(pk__in=own))
+        framework.on_cancelled(cancelled)
+        if afterwards is not None:
+            afterwards()
 
-    if any(map(frameworks.is_foreign, task_paths.values())):
-        transaction.on_commit(announce, using=alias, robust=True)
+    transaction.on_commit(announce, using=cancelled.db, robust=True)
 
 
 def _cancel(run: Run, state: State) -> Changes:

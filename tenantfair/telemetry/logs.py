@@ -68,3 +68,9 @@ class EventLog:
     warning = partialmethod(log, logging.WARNING)
     error = partialmethod(log, logging.ERROR)
     critical = partialmethod(log, logging.CRITICAL)
+
+
+def own_loggers() -> list[logging.Logger]:
+    """Return those of the package's loggers that exist."""
+    names = [name for name in list(logging.root.manager.loggerDict) if name.partition(".")[0] == "tenantfair"]
+    return list(map(logging.getLogger, names))

@@ -2,9 +2,11 @@
 
 From top to bottom, each module imports only those below it:
 
+    supervision/  the supervisor, the worker's process, and the settler
     worker        the main thread: starts, supervises and drains
     runtime       the services of one database, started and stopped together
     services/     the threads
+    task_processes/, loop/   the other places in which tasks run
     context       what the services of one database share
     databases     which databases are ready, and when to stop claiming on all of them
     leases        the leases held on one database
@@ -12,14 +14,13 @@ From top to bottom, each module imports only those below it:
     pool          which task threads are free
     connections   the worker's own connections
     config, waiting
-
-`process/` holds the operating system's side: signals, the watchdog and the supervisor.
+    system/       signals, exits, spawning and the watchdog
 """
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from tenantfair.worker.process.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
+from tenantfair.worker.system.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 
 if TYPE_CHECKING:
     from tenantfair.worker.worker import Worker, default_worker_id

@@ -54,7 +54,7 @@ class ClaimAhead:
     def demand(self) -> int:
         """How many runs to claim for the free threads and ahead of them; 0 if none may be claimed ahead."""
         pool, allowance = self._threads.pool, self._credit - _PROOF
-        if allowance <= 0 or self._has_stalled():
+        if allowance <= 0 or pool.withheld or self._has_stalled():
             return 0
         if pool.tasks_left is not None and pool.tasks_left <= pool.size + self._most:
             return 0  # a lease might never be allowed to start

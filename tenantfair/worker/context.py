@@ -17,7 +17,7 @@ from tenantfair.worker.config import worker_log
 from tenantfair.worker.databases import Databases, DatabaseState
 from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.marks import Marks
-from tenantfair.worker.process.watchdog import Watchdog
+from tenantfair.worker.system.watchdog import Watchdog
 
 # While nothing can be stored, one tally is kept for each minute of the last hour.
 _BACKLOG_SECONDS: Final = 60.0

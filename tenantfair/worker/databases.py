@@ -23,7 +23,7 @@ from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.limits import Limits
 from tenantfair.worker.pool import ThreadPool, ThreadShare
-from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.system.signals import StopRequests
 from tenantfair.worker.waiting import Wakeup, backoff, is_logged
 
 # A worker that ends by itself waits this long for one of several databases that it cannot use.

@@ -22,8 +22,8 @@ from tenantfair.worker.availability import Availability
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.freezes import Freezes
 from tenantfair.worker.pool import ThreadShare
-from tenantfair.worker.process.lease_table import ABSENT, STARTS
-from tenantfair.worker.process.watchdog import Watchdog
+from tenantfair.worker.system.lease_table import ABSENT, STARTS
+from tenantfair.worker.system.watchdog import Watchdog
 
 
 @dataclass(eq=False, kw_only=True, slots=True)

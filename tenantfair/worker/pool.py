@@ -42,6 +42,8 @@ class ThreadPool:
         self.shares_slots = shares_slots
         # Threads without a task, reserved or not.
         self.idle = size
+        # Those of them that cannot be used now, because they have no task process.
+        self.withheld = 0
         self.tasks_left = limit
         self.last_start = self.last_end = -math.inf
         self._lock = threading.Lock()
@@ -57,6 +59,12 @@ class ThreadPool:
         """Whether any thread has a task."""
         return self.idle < self.size
 
+    def withhold(self, count: int) -> None:
+        """Let no claim use `count` of the threads, until the next call."""
+        if count != self.withheld:
+            with self._changing():
+                self.withheld = count
+
     @contextmanager
     def _changing(self, *, caller: ThreadShare | None = None) -> Iterator[None]:
         """Hold the lock for a change, give all unreserved threads to the line, and wake all but `caller`."""
@@ -68,13 +76,13 @@ class ThreadPool:
                 share.wakeup.request()
 
     def _available(self) -> int:
-        return self.idle - len(self._waiting)
+        return self.idle - self.withheld - len(self._waiting)
 
     def _unreserved(self) -> int:
         usable = self._available()
         if self.tasks_left is not None:
             usable = min(usable, self.tasks_left - self._starting)
-        return usable - sum(self._reserved.values())
+        return max(usable - sum(self._reserved.values()), 0)
 
     def _lendable(self, kept: int) -> int:
         """Return how many threads are free beyond `kept` and beyond those that claims may be lending."""

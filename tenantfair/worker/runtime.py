@@ -7,8 +7,6 @@ from typing import Final
 
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases, DatabaseState
-from tenantfair.worker.process.lease_table import LeaseTable
-from tenantfair.worker.process.watchdog import Watchdog
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
@@ -18,6 +16,8 @@ from tenantfair.worker.services.listener import Listener
 from tenantfair.worker.services.maintenance import Maintenance
 from tenantfair.worker.services.reporter import Reporter
 from tenantfair.worker.services.timeouts import Timeouts
+from tenantfair.worker.system.lease_table import LeaseTable
+from tenantfair.worker.system.watchdog import Watchdog
 
 # The worker is unhealthy when its dispatcher, heartbeat or time limits have made no progress for this long.
 _STALE_SECONDS: Final = 30.0

@@ -30,14 +30,14 @@ from tenantfair.telemetry.failures import skip_unread_framework_records
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.databases import Databases
-from tenantfair.worker.process.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
-from tenantfair.worker.process.lease_table import LeaseTable
-from tenantfair.worker.process.memory import resident_bytes
-from tenantfair.worker.process.metrics_server import MetricsServer
-from tenantfair.worker.process.project_metrics import open_server
-from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.executor import Executor
+from tenantfair.worker.system.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
+from tenantfair.worker.system.lease_table import LeaseTable
+from tenantfair.worker.system.memory import resident_bytes
+from tenantfair.worker.system.metrics_server import MetricsServer
+from tenantfair.worker.system.project_metrics import open_server
+from tenantfair.worker.system.signals import StopRequests
 from tenantfair.worker.task_processes.launcher import Launcher
 
 _SUPERVISE_SECONDS: Final = 1.0
@@ -218,7 +218,7 @@ class Worker:
 
     def isolate_with(self, launcher: Launcher) -> None:
         """Let runs execute in the task processes of `launcher`. Call it before `run()`."""
-        self._executor.isolator.use(launcher)
+        self._executor.isolator.use(launcher, self._databases.pool)
 
     @property
     def is_asked_to_stop(self) -> bool:
@@ -227,9 +227,11 @@ class Worker:
 
     @property
     def is_healthy(self) -> bool:
-        """Whether the worker has started, and at least one database answers it and takes writes."""
+        """Whether the worker can run tasks, and at least one database answers it and takes writes."""
+        if self._databases.has_failed or self._executor.isolator.is_broken:
+            return False
         # One is enough, because a restart would not bring the others back.
-        return not self._databases.has_failed and any(runtime.is_healthy for runtime in self._runtimes)
+        return any(runtime.is_healthy for runtime in self._runtimes)
 
     @property
     def is_incomplete(self) -> bool:
@@ -281,6 +283,9 @@ class Worker:
             self._databases.stop_if_all_unfit()
             self._start_ready()
             self._supervise()
+            if error := self._executor.isolator.fatal:
+                self._databases.fatal = error
+                self._databases.stop_claiming()
             self._requests.wait(_SUPERVISE_SECONDS)
             self._check_memory()
 

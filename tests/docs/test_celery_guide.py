@@ -75,13 +75,51 @@ def test_the_scope_of_django_scopes_is_the_tenant(tmp_path):
 
 def test_the_message_group_is_the_tenant(tmp_path):
     send = """
+        from tenantfair.tenants import tenant
+
         def send():
             where.apply_async(MessageGroupId="acme")
-            where.s().set(MessageGroupId="globex").delay()
+            with tenant("shop"):
+                where.s().set(MessageGroupId="globex").delay()
+                where.delay()
             where.delay()
     """
-    found = outcomes(tmp_path, snippet("Switch"), with_recipe("With a message group"), send)
-    assert found == [[tenant, "public"] for tenant in ("acme", "globex", None)]
+    settings = snippet("Switch") + snippet("With a message group", 1)
+    found = outcomes(tmp_path, settings, with_recipe("With a message group"), send)
+    assert found == [[tenant, "public"] for tenant in ("acme", "globex", "shop", None)]
+
+
+def test_a_data_migration_sends_a_task_or_names_the_dependency_and_the_log_survives_a_second_config(tmp_path):
+    migration = """
+        from django.db import migrations
+        from shop.celery import where
+
+        class Migration(migrations.Migration):
+            operations = [migrations.RunPython(lambda *_: where.delay())]
+    """
+    receiver = dedent("""
+        from logging.config import dictConfig
+        from celery.signals import setup_logging
+
+        setup_logging.connect(lambda **_: dictConfig({"version": 1}), weak=False)
+    """)
+    files = {
+        "settings.py": BEFORE + snippet("Switch"),
+        "shop/__init__.py": "",
+        "shop/celery.py": with_recipe("With a message group") + receiver,
+        "shop/migrations/__init__.py": "",
+        "shop/migrations/0001_initial.py": migration,
+    }
+    _, *steps, worker = (shlex.split(command)[2:] for command in commands())
+    with project_of(tmp_path, files) as project:
+        with pytest.raises(
+            AssertionError, match=r"migrate tenantfair` first.* depend on \('tenantfair', '00"
+        ):
+            project.manage("migrate")
+        for step in steps:
+            project.manage(*step)
+
+        assert "shop.celery.where" in project.manage(*worker, "--batch").stderr
 
 
 @pytest.mark.parametrize("library", ["celery import Celery", "tenant_schemas_celery.app import CeleryApp"])

@@ -56,7 +56,7 @@ SLICE = (
     "runs/test_enqueuing.py",
     "telemetry/test_otel.py",
     "telemetry/test_sentry.py",
-    "worker/process",
+    "worker/system",
 )
 PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n2", "--dist=loadfile", "-m", "not variant")
 PRINT_VERSIONS = """

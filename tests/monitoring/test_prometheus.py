@@ -19,7 +19,7 @@ from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.exposition import LocalCollector, registry_of
 from tenantfair.models import WorkerStatus
 from tenantfair.monitoring.prometheus import DomainCollector, metrics_view
-from tenantfair.worker.process.project_metrics import open_server
+from tenantfair.worker.system.project_metrics import open_server
 from tests.support.claims import connect
 from tests.support.factories import policy_in_force, run_in
 from tests.support.monitoring.scrapes import samples, scrape

@@ -15,6 +15,6 @@ def commands() -> list[str]:
     return [command for block in _blocks("Switch", "sh") for command in block.commands]
 
 
-def snippet(heading: str) -> str:
-    """Return the first Python block under a heading."""
-    return _blocks(heading, "python")[0].text
+def snippet(heading: str, index: int = 0) -> str:
+    """Return a Python block under a heading, by default the first."""
+    return _blocks(heading, "python")[index].text

@@ -21,10 +21,10 @@ from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.leases import HeldLease
-from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.services.executor import Executor
+from tenantfair.worker.system.signals import StopRequests
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 
 # Long enough that whatever a test sees happen was asked for, and not the timer's doing.

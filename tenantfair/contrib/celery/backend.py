@@ -55,9 +55,13 @@ class Backend(BaseBackend):  # type: ignore[misc]
 
     def _get_task_meta_for(self, task_id: str) -> dict[str, Any]:
         attempt = current.of_task(task_id)
-        if attempt is not None and attempt.result is not None:
-            return self.meta_of(task_id, results.Found(None, attempt.result, attempt.result["status"]))
-        return self.meta_of(task_id, _read(task_id))
+        own = attempt.result if attempt else None
+        found = results.Found() if own and own["status"] in states.READY_STATES else _read(task_id)
+        if attempt and found.note:
+            attempt.clock(at_least=found.note.enqueued_at.timestamp())
+        if own and (stored := results.newer(own, found.note)):
+            found = results.Found(None, stored, stored["status"])
+        return self.meta_of(task_id, found)
 
     def task_result_exists(self, task_id: str) -> bool:
         """Return whether the task has a state other than PENDING."""
@@ -75,6 +79,8 @@ class Backend(BaseBackend):  # type: ignore[misc]
         # A worker writes the progress of all its tasks in one statement, so that has the limit of any run.
         limit = get_settings().max_payload_bytes if is_progress else None
         attempt.result = self._fitted(meta | {"added_to_chord": attempt.added_to_chord}, limit)
+        if state not in states.READY_STATES:
+            attempt.result["at"] = attempt.clock()
         # Readers learn of the end from the run's outcome, because the attempt may still lose its run.
         if is_progress:
             meter = attempt.context.running.monitor.meter

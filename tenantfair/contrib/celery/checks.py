@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 
 from celery import Celery, Task, signals
 from celery.app.defaults import DEFAULTS
 from celery.worker.control import Panel
 from django.core.checks import CheckMessage, Error, Warning
+from django.urls import get_resolver
 from kombu.common import Broadcast
 
 from tenantfair.conf import get_settings
@@ -45,6 +47,7 @@ def check_app() -> list[CheckMessage]:
         app = options.get_app()
         options.tenant_function()
         options.first_priority()
+        options.is_tenant_first()
     except ConfigurationError as error:
         return [Error(str(error), id="tenantfair.E201")]
     messages = [*_private_names(app), *_broker(app), *_unused_settings(app)]
@@ -53,7 +56,7 @@ def check_app() -> list[CheckMessage]:
     except Exception as error:  # a warning, because only workers need to import every task
         detail = f"Celery's tasks cannot be imported: {type(error).__name__}: {error}"
         messages.append(Warning(detail, hint="No worker will start here.", id="tenantfair.W202"))
-    return [*messages, *_priorities(app)]
+    return [*messages, *_priorities(app), *_other_brokers(app)]
 
 
 def _private_names(app: Celery) -> Iterator[CheckMessage]:
@@ -76,6 +79,26 @@ def _broker(app: Celery) -> Iterator[CheckMessage]:
     ):
         if is_wrong:
             yield Error(f"Celery's {detail}", hint=hint, id="tenantfair.E202")
+
+
+def _other_brokers(app: Celery) -> Iterator[CheckMessage]:
+    with suppress(Exception):  # Django's own checks report that
+        _ = get_resolver().url_patterns  # another app may be imported only there
+    for other in internals.other_apps(app):
+        with suppress(Exception):  # its configuration cannot be loaded, so it sends nothing
+            url = other.conf.broker_write_url
+            if url and not str(url).startswith(options.URL) and not other.conf.task_always_eager:
+                detail = f"A second Celery app, {other.main!r}, sends its tasks to another broker"
+                hint = f"Set the environment variable CELERY_BROKER_URL={options.URL} for all apps."
+                yield Warning(detail, hint=hint, id="tenantfair.W209")
+
+
+def check_eagerness() -> Iterator[CheckMessage]:
+    """Warn if tasks run in their senders. Some projects turn that on when they find no broker."""
+    with suppress(ConfigurationError):  # `check_app()` reports it
+        if options.get_app().conf.task_always_eager:
+            detail = "Celery's task_always_eager is on, so no task reaches a worker"
+            yield Warning(detail, hint="Set CELERY_TASK_ALWAYS_EAGER = False.", id="tenantfair.W210")
 
 
 def _no_effect(what: str, hint: str) -> Warning:

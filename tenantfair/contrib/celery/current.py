@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field
@@ -39,6 +40,13 @@ class Attempt:
     replacement: list[str] | None = None
     # The results, as tuples, of the tasks that it has added to its chord.
     added_to_chord: list[Any] = field(default_factory=list)
+    _began_at: float = field(default_factory=time.monotonic)
+
+    def clock(self, at_least: float = 0.0) -> float:
+        """Return the database's time without a query. It lags a little, unless `at_least` corrects it."""
+        now = self.context.running.lease.claimed_at.timestamp() + time.monotonic() - self._began_at
+        self._began_at -= max(at_least - now, 0.0)
+        return max(now, at_least)
 
     @property
     def sender(self) -> str:

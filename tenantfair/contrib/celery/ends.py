@@ -18,6 +18,7 @@ from tenantfair import databases, runs
 from tenantfair.contrib.celery import canvas, current, options, tracer
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
 from tenantfair.contrib.celery.tasks import task_named
+from tenantfair.core import payloads
 from tenantfair.exceptions import DatabasesUnavailable, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
@@ -69,23 +70,27 @@ def note_poisoned(run_id: UUID, alias: str) -> None:
     if run is None or run.task_path == PREFIX + _ANNOUNCE or not isinstance(run.state or {}, dict):
         return
     rows.update(state={**(run.state or {}), "failures": run.failures + 1})
-    app = options.get_app()
-    kind, encoding, body = serialization.dumps([[str(run_id), alias], {}, {}], app.conf.task_serializer)
+    enqueue_own(_ANNOUNCE, [str(run_id), alias], run.tenant_id, run.queue_name, using=alias)
+
+
+def enqueue_own(name: str, args: list[Any], tenant_id: str | None, queue: str, **more: Any) -> UUID:
+    """Enqueue one of this package's Celery tasks, whatever the tenant's quota."""
+    kind, encoding, body = serialization.dumps([args, {}, {}], options.get_app().conf.task_serializer)
     message = Message(
-        headers={"id": str(new_run_id()), "task": _ANNOUNCE, "ignore_result": True},
+        headers={"id": str(new_run_id()), "task": name, "ignore_result": True},
         body=body,
         content_type=kind,
         content_encoding=encoding,
-        queue=run.queue_name,
+        queue=queue,
     )
-    with backlog.exempt():
-        runs.enqueue(
-            task_named(_ANNOUNCE),
+    with backlog.exempt(), payloads.lifted_size_limit():
+        return runs.enqueue(
+            task_named(name),
             args=[message.stored()],
-            tenant_id=run.tenant_id or TENANTLESS,
+            tenant_id=tenant_id or TENANTLESS,
             run_id=message.run_id,
-            queue_name=message.queue,
-            using=alias,
+            queue_name=queue,
+            **more,
         )
 
 

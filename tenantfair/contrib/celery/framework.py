@@ -3,30 +3,30 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import lru_cache
 from typing import Any, cast
 from uuid import UUID
 
-from celery.app.backends import BACKEND_ALIASES
 from celery.signals import beat_init
 from django.core.checks import CheckMessage
 from django.db.models import Expression, Func, QuerySet, TextField, Value
 from django.db.models.fields.json import KT
-from kombu.transport import TRANSPORT_ALIASES
 
 from tenantfair.compat import AnyTask, AnyTaskContext
 from tenantfair.contrib.celery import (
+    aliases,
     attempts,
-    backend,
     beat,
+    cancels,
     checks,
+    chords,  # noqa: F401 - it defines tasks
     ends,
+    internals,
     lifecycle,
+    options,
     pruning,
-    revoking,
-    transport,
 )
 from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
@@ -42,13 +42,22 @@ class CeleryFramework(Framework):
 
     def ready(self) -> None:
         """Let kombu and Celery know the URL `tenantfair://`, and let beat stop safely."""
-        BACKEND_ALIASES["tenantfair"] = f"{backend.__name__}:Backend"
-        TRANSPORT_ALIASES["tenantfair"] = f"{transport.__name__}:Transport"
+        aliases.register()
         beat_init.connect(beat.defer_stops)
 
     def check(self) -> list[CheckMessage]:
         """Check the options, and what the app uses."""
         return checks.check_app()
+
+    def check_deployment(self) -> list[CheckMessage]:
+        """Check that the tasks are sent at all."""
+        return list(checks.check_eagerness())
+
+    def has_time_limit(self) -> bool:
+        """Return whether `task_time_limit` is set."""
+        with suppress(ConfigurationError):  # `check()` reports it
+            return bool(options.get_app().conf.task_time_limit)
+        return False
 
     def check_runs(self, aliases: Sequence[str]) -> list[CheckMessage]:
         """Check that the runs have tenants."""
@@ -61,6 +70,7 @@ class CeleryFramework(Framework):
         except ImportError as error:
             raise ConfigurationError(f"Celery's tasks cannot be imported: {error}") from error
         lifecycle.import_project()
+        internals.adopt_tasks(loaded_app())
 
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Set a worker with threads up."""
@@ -119,9 +129,13 @@ class CeleryFramework(Framework):
         """Have the result backend, the hooks and the error callbacks told."""
         ends.note_poisoned(run_id, alias)
 
+    def on_cancelling(self, runs: QuerySet[Any]) -> Callable[[], None] | None:
+        """Make sure that the announcement is made even if this process cannot make it."""
+        return cancels.remind(runs)
+
     def on_cancelled(self, runs: QuerySet[Any]) -> None:
         """Announce the tasks as revoked."""
-        revoking.announce_cancelled(runs)
+        cancels.announce(runs)
 
     def still_needed(self, runs: QuerySet[Any]) -> set[int]:
         """Keep what a chord or a replaced task can still read."""

@@ -16,7 +16,7 @@ from tenantfair.db.internals import Use
 
 def used(app: Celery) -> Iterator[Use]:
     """Yield the private names that this package reads or overrides, for the system check."""
-    yield Use("celery._state", "_get_active_apps")
+    yield Use("celery._state", "_announce_app_finalized _get_active_apps")
     yield Use("celery.Celery", "_fixups", lambda _: app)
     yield Use("celery.app.trace.TraceInfo", "_log_error")
     if fixups := [each for each in getattr(app, "_fixups", ()) if isinstance(each, DjangoFixup)]:
@@ -32,13 +32,23 @@ def used(app: Celery) -> Iterator[Use]:
     )
 
 
+def other_apps(app: Celery) -> list[Celery]:
+    """Return the other Celery apps of this process."""
+    return [each for each in list(_state._get_active_apps()) if each is not app]
+
+
+def adopt_tasks(app: Celery) -> None:
+    """Give `app` the tasks that other apps have defined since `finalize()`, which copies them only once."""
+    _state._announce_app_finalized(app)
+
+
 @contextmanager
 def without_django_fixup(app: Celery) -> Iterator[None]:
     """Keep Celery from setting Django up again, and from closing its connections around every task."""
     inert = SimpleNamespace(validate_models=lambda: None, install=lambda: None)
     with ExitStack() as stack:
         # Signals reach the fixups of all apps in the process.
-        for fixup in [fixup for each in {app, *_state._get_active_apps()} for fixup in each._fixups]:
+        for fixup in [fixup for each in {app, *other_apps(app)} for fixup in each._fixups]:
             if isinstance(fixup, DjangoFixup):
                 stack.callback(setattr, fixup, "worker_fixup", fixup._worker_fixup)
                 fixup.worker_fixup = inert

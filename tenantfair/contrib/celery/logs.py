@@ -13,6 +13,7 @@ from celery.app.log import TaskFormatter
 from celery.utils.log import LoggingProxy
 
 from tenantfair.contrib.celery import current
+from tenantfair.telemetry.logs import own_loggers
 
 
 @contextmanager
@@ -21,7 +22,12 @@ def configured(app: Celery) -> Iterator[None]:
     conf, root, tasks = app.conf, logging.getLogger(), logging.getLogger("celery.task")
     facts = {"loglevel": root.level, "logfile": None, "colorize": False}
     with ExitStack() as stack:
-        if not signals.setup_logging.send(sender=None, format=conf.worker_log_format, **facts):
+        enabled = [logger for logger in own_loggers() if not logger.disabled]
+        has_receivers = signals.setup_logging.send(sender=None, format=conf.worker_log_format, **facts)
+        for logger in enabled:
+            # A receiver that applies LOGGING again may disable all existing loggers.
+            logger.disabled = False
+        if not has_receivers:
             stack.enter_context(_printing(tasks, conf.worker_task_log_format))
             # The second logs the errors of receivers.
             for name in ("celery.redirected", "celery.utils.dispatch.signal"):

@@ -165,10 +165,12 @@ def _tenant(message: Message | None, tenant: TenantKey | Tenantless | None) -> T
         return TENANTLESS
     # Celery's own tasks have arguments that the project's function does not know.
     is_projects = message is not None and not message.is_celerys_own
-    if tenant is None and message and is_projects and (function := options.tenant_function()):
+    is_asked = tenant is None or options.is_tenant_first()
+    if is_asked and message and is_projects and (function := options.tenant_function()):
         args, kwargs, _ = message.decode(options.get_app())
         given = {**message.options, "queue": message.queue, "priority": message.priority}
-        tenant = function(message.name, args, kwargs, {"options": given, "headers": dict(message.headers)})
+        named = function(message.name, args, kwargs, {"options": given, "headers": dict(message.headers)})
+        tenant = tenant if named is None else named
     return TENANTLESS if tenant is None or tenant == "" else tenant
 
 

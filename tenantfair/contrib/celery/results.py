@@ -9,6 +9,7 @@ can still be sent.
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -32,7 +33,8 @@ from tenantfair.runs import progress
 from tenantfair.runs.new import Preparation, run_defaults
 from tenantfair.runs.states import STATE_EXPRESSION, State
 
-# Celery's state under "status", and what the app's serializer has written under "text" or "base64".
+# Celery's state under "status", and what the app's serializer has written under "text" or "base64". A task's
+# own state before its end also has a timestamp, "at".
 Stored: TypeAlias = dict[str, Any]
 
 _NOTE: Final = f"{OWN_TASKS}result"
@@ -70,6 +72,8 @@ class Found:
     status: str = states.PENDING
     # Whether a database that has not answered may have its run.
     is_in_doubt: bool = False
+    # What another process has stored for a task that has not ended, as `abort()` does.
+    note: Row | None = None
 
     @property
     def is_ready(self) -> bool:
@@ -143,6 +147,12 @@ def outcome(task: Found, *predecessors: Found) -> Found:
     return next((each for each in predecessors if each.has_failed), task) if task.is_missing else task
 
 
+def newer(own: Stored | None, note: Row | None) -> Stored | None:
+    """Return the later write: a task's own state, or a note about it."""
+    is_noted = note is not None and (not own or note.enqueued_at.timestamp() > own.get("at", math.inf))
+    return note.result if note and is_noted else own
+
+
 def write_notes(task_ids: Iterable[str], stored: Stored) -> None:
     """Store the same result for each of the tasks, under the current tenant."""
     tenant = Preparation().tenant(default_tenant())
@@ -209,8 +219,9 @@ def _found(run: Row | None, note: Row | None, missing: Found) -> Found:
             return Found(run, stored, stored["status"])
     if run.state in _STATUS_OF_RUN:
         return Found(run, None, _STATUS_OF_RUN[run.state])
-    stored = (noted or own) if run.has_ended else (own or noted)
-    return Found(run, stored, stored["status"]) if stored else Found(run)
+    note = note if noted else None
+    stored = (noted or own) if run.has_ended else newer(own, note)
+    return Found(run, stored, stored["status"], note=note) if stored else Found(run)
 
 
 def _replaced(task: Found) -> Found:

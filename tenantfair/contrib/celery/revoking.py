@@ -7,14 +7,13 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Final
 
-from celery import signals, states
+from celery import states
 from celery.backends.base import DisabledBackend
 from django.db import IntegrityError, transaction
-from django.db.models import QuerySet
 from django.db.models.functions import Now
 
 from tenantfair import databases, runs
-from tenantfair.contrib.celery import options, tracer
+from tenantfair.contrib.celery import tracer
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
@@ -63,23 +62,6 @@ def announce(message: Message, *, terminated: bool = False) -> None:
         app.backend.mark_as_revoked(message.task_id, "revoked")
         return
     tracer.revoke(task, tracer.readable_request(task, message), "terminated" if terminated else "revoked")
-
-
-def announce_cancelled(cancelled: QuerySet[Run]) -> None:
-    """Announce the tasks of runs that an operator has cancelled."""
-    app = loaded_app()
-    # Our own backend reads the state from the run.
-    has_other_backend = app.conf.result_backend not in (None, "", "disabled", options.URL)
-    if not (has_other_backend or signals.task_revoked.receivers):
-        return
-    # One at a time, because messages can be large.
-    for pk in cancelled.exclude(task_path__startswith=PREFIX + OWN_TASKS).values_list("pk", flat=True):
-        for tenant_id, args, state in cancelled.filter(pk=pk).values_list("tenant_id", "args", "state"):
-            message = latest_message(args[0], state)
-            with tenant(tenant_id) if tenant_id else nullcontext():
-                # A poisoned task has been announced, and its chord must not count it twice.
-                if not (has_other_backend and app.AsyncResult(message.task_id).ready()):
-                    announce(message)
 
 
 def _revoke_run(task_id: str, terminate: bool, alias: str) -> None:

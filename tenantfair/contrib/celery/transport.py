@@ -9,11 +9,11 @@ from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
 from uuid import uuid4
 
-from django.db import OperationalError, connections
+from django.db import OperationalError, ProgrammingError, connections
 from kombu import serialization
 from kombu.transport import virtual
 
-from tenantfair import databases
+from tenantfair import databases, schema
 from tenantfair.contrib.celery import beat, control, current, inspection, options
 from tenantfair.contrib.celery.exceptions import BrokerBacklogFull, BrokerUnavailable, NotSupported
 from tenantfair.contrib.celery.messages import Message
@@ -175,6 +175,14 @@ def with_database(function: Callable[[], T]) -> T:
         # In a task, Celery would handle a broker's error, where the worker repeats the attempt.
         if current.attempt.get() is None and sqlstates.is_unavailable(error):
             raise BrokerUnavailable(*error.args) from error.__cause__
+        raise
+    except ProgrammingError as error:
+        if sqlstates.sqlstate(error) in sqlstates.SCHEMA_CHANGED:
+            error.add_note(
+                "A task needs tenantfair's tables. Run `manage.py migrate tenantfair` first, with"
+                " CELERY_BROKER_URL=memory:// if the task is sent while the project loads. A migration that"
+                f" sends one can depend on {(schema.APP, schema.shipped_migrations()[-1])}."
+            )
         raise
 
 

@@ -23,22 +23,25 @@ from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, command_error, e
 from tenantfair.management.values import duration, integer, size
 from tenantfair.quantities import DAY, HOUR
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS, quiet_framework
+from tenantfair.telemetry.logs import own_loggers
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
 from tenantfair.worker.config import logger as worker_logger
-from tenantfair.worker.process.children import Death
-from tenantfair.worker.process.commands import (
+from tenantfair.worker.supervision.children import Settle, Work
+from tenantfair.worker.supervision.reloading import Reloader, is_first_start
+from tenantfair.worker.supervision.settling import Settler
+from tenantfair.worker.supervision.supervisor import LONGEST_WORKER_ID, Supervisor, log
+from tenantfair.worker.supervision.worker_process import WorkerProcess
+from tenantfair.worker.system.commands import (
     command_line,
     given_environment,
     given_folder,
     is_debugged,
     is_own_command_line,
 )
-from tenantfair.worker.process.exit import exit_into, exit_now
-from tenantfair.worker.process.main import WorkerProcess
-from tenantfair.worker.process.reloading import Reloader, is_first_start
-from tenantfair.worker.process.settling import Settler
-from tenantfair.worker.process.supervisor import LONGEST_WORKER_ID, Supervisor, log
+from tenantfair.worker.system.exit import exit_into, exit_now
+from tenantfair.worker.system.spawning import Program, receive_role
 from tenantfair.worker.task_processes import launcher
+from tenantfair.worker.task_processes.messages import ServeForks, Setup
 
 # The options that a supervisor reads, or hands to its children.
 _CHILD_OPTIONS: Final = (
@@ -80,7 +83,8 @@ A task that does not stop at its time limit or after a cancel is ended with its 
 After that, or a crash, the runs of its tenant execute in task processes for a while.
 
 Exit codes: 0 drained, 1 forced by a second signal, one of its own threads has died or --batch could not reach
-a database, 2 wrong usage, 75 tasks still ran at the drain timeout, 78 settings or a schema that do not fit.
+a database, 2 wrong usage, 75 tasks still ran at the drain timeout, 78 settings or a schema that do not fit,
+or a pool that never could start a process.
 """
 
 
@@ -124,30 +128,44 @@ class Command(BaseCommand):
     def _handle(self, options: dict[str, Any]) -> None:
         with exit_codes():
             preflight.require_posix()
-        process = self._process = WorkerProcess()
-        options |= process.options
+        match receive_role():
+            case (Setup() | ServeForks() as role, parent):
+                _set_up_output(options["verbosity"])
+                launcher.serve(role, parent)
+            case (Settle() as role, parent):
+                _set_up_output(role.options["verbosity"])
+                _settle(WorkerProcess(role, parent), role)
+            case (Work() as role, parent):
+                _set_up_output(role.options["verbosity"])
+                self._work(WorkerProcess(role, parent), options | role.options)
+            case _:
+                self._begin(options)
+
+    def _begin(self, options: dict[str, Any]) -> None:
+        """Become the supervisor, or else the worker, of a command that no other of ours has started."""
         options["database"] = _aliases(options["database"])
-        _show_log(options["verbosity"])
-        if isinstance(sys.stdout, TextIOWrapper):
-            sys.stdout.reconfigure(line_buffering=True)  # or a task's `print()` waits for the worker's end
-        launcher.serve_if_asked()
-        needs_supervisor = options["processes"] or options["pool"] == "processes"
+        _set_up_output(options["verbosity"])
         can_repeat = self._owns_process and is_own_command_line()
         # A debugger has started this very process, and would lose it.
-        supervises = not process.is_supervised and (needs_supervisor or (can_repeat and not is_debugged()))
+        supervises = (
+            options["processes"] or options["pool"] == "processes" or (can_repeat and not is_debugged())
+        )
         if supervises:
             options |= _pool_options(options)
         if options["reload"] is None:
             ends_by_itself = options["batch"] or (options["max_tasks"] and not options["processes"])
             options["reload"] = django_settings.DEBUG and not ends_by_itself
-        if "death" in options:
-            _settle(process, options["death"])
-        elif supervises:
+        if supervises:
             _supervise(options, repeat_command_line=can_repeat)
-        elif not options["reload"]:
-            process.leave(_run(process, _worker(process, options)), self.stderr.write)
         else:
+            self._work(WorkerProcess(), options)
+
+    def _work(self, process: WorkerProcess, options: dict[str, Any]) -> None:
+        self._process = process
+        if options["reload"]:
             self._work_and_reload(process, options)
+        else:
+            process.leave(_run(process, _worker(process, options)), self.stderr.write)
         # The caller of `call_command()` decides when to exit, unless a signal has asked for it.
         if not self._owns_process and process.was_stopped:
             process.limit_exit(EXIT_DRAINED)
@@ -194,6 +212,7 @@ def _pool_options(options: dict[str, Any]) -> dict[str, Any]:
 def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
     # `call_command()` passes a keyword on as it is.
     queues = [options["queue"]] if isinstance(options["queue"], str) else options["queue"]
+    work = process.role if isinstance(process.role, Work) else None
     with exit_codes():
         return Worker(
             using=options["database"],
@@ -211,8 +230,8 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
             max_rss=options["max_rss"],
             event_loop=options["event_loop"],
             owns_process=process.is_supervised,
-            supervisor_pid=options.get("supervisor_pid"),
-            began_at=options.get("began_at"),
+            supervisor_pid=work.supervisor_pid if work else None,
+            began_at=work.began_at if work else None,
             has_siblings=(options["processes"] or 1) > 1,
             pool=options["pool"] or "threads",
             process_max_tasks=options.get("process_max_tasks"),
@@ -229,10 +248,10 @@ def _run(process: WorkerProcess, worker: Worker) -> int:
             raise command_error(error, EXIT_CONFIG) from error
 
 
-def _settle(process: WorkerProcess, death: Death) -> NoReturn:
+def _settle(process: WorkerProcess, role: Settle) -> NoReturn:
     with exit_codes():
-        config = Worker(using=death.report.aliases, worker_id=death.report.worker_id).config
-    is_done = Settler(death, process.file).settle(config)
+        config = Worker(using=role.death.report.aliases, worker_id=role.death.report.worker_id).config
+    is_done = Settler(role.death, role.tables).settle(config)
     exit_now(EXIT_DRAINED if is_done else EXIT_FORCED, process.report)
 
 
@@ -240,16 +259,16 @@ def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
     if is_first_start():
         _require_settings()
     if repeat_command_line:
-        command, environment, folder = command_line(), given_environment(), given_folder()
+        program = Program(command_line(), given_environment(), given_folder())
     elif "DJANGO_SETTINGS_MODULE" in os.environ:
         # The caller's code does not run again, so the children need what it has set up.
-        command, folder = [sys.executable, "-m", "django", "tenantfair_worker"], None
         environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+        program = Program([sys.executable, "-m", "django", "tenantfair_worker"], environment)
     else:
         raise CommandError("--processes and --pool need DJANGO_SETTINGS_MODULE", returncode=EXIT_CONFIG)
     if options["health_file"]:  # the project's clean-up may change the folder
         options["health_file"] = Path(options["health_file"]).absolute()
-    supervisor = Supervisor(command, environment, folder, {name: options[name] for name in _CHILD_OPTIONS})
+    supervisor = Supervisor(program, {name: options[name] for name in _CHILD_OPTIONS})
     if options["processes"]:
         log.info("supervisor_started", "Supervising %d worker processes", options["processes"])
     if repeat_command_line and not is_debugged():
@@ -283,6 +302,17 @@ def _require_settings() -> None:
         settings = get_settings()
         if settings.engine == "tenant_fair":
             require_default_cap(settings)
+
+
+def _set_up_output(verbosity: int) -> None:
+    config = django_settings.LOGGING  # another LOGGING_CONFIG may take a path
+    if config and isinstance(config, dict) and config.get("disable_existing_loggers", True):
+        # That reaches ours if the settings import them, or if Django is set up twice.
+        for logger in own_loggers():
+            logger.disabled = False
+    _show_log(verbosity)
+    if isinstance(sys.stdout, TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # or a task's `print()` waits for the worker's end
 
 
 def _show_log(verbosity: int) -> None:

@@ -22,7 +22,7 @@ from tenantfair.runs.log_facts import run_facts
 from tenantfair.runs.progress import Report
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
-from tenantfair.worker.process.signals import describe_exit
+from tenantfair.worker.system.signals import describe_exit
 from tenantfair.worker.task_processes import messages
 from tenantfair.worker.task_processes.messages import EXIT_SECONDS, KILL_SECONDS, Declined, Ended, Request
 from tenantfair.worker.task_processes.pool import ProcessPool, TaskProcess
@@ -71,6 +71,7 @@ class ProcessAttempt:
             self._wait_for_exit()
         elif answer.is_used_up:
             metrics.increment("tenantfair_worker_events_total", event="recycled")
+            pool.note_used_up()
         return self._outcome_without_answer() if answer is None else answer.outcome
 
     def _follow(self) -> None:

@@ -36,8 +36,8 @@ from tenantfair.metrics import store
 from tenantfair.runs import Outcome
 from tenantfair.runs.progress import Report
 from tenantfair.telemetry.logs import naming_database
-from tenantfair.worker.process.memory import resident_bytes
-from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.system.memory import resident_bytes
+from tenantfair.worker.system.signals import StopRequests
 from tenantfair.worker.task_processes import messages
 from tenantfair.worker.task_processes.messages import Declined, Order, Request, Setup
 

@@ -9,6 +9,7 @@ from typing import Final
 from tenantfair import frameworks, metrics
 from tenantfair.claim.records import Lease
 from tenantfair.core.task_options import options_of
+from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import UnknownTask
 from tenantfair.execution.resolve import find_task
 from tenantfair.runs import Abandoned, Crashed, Outcome, Released, isolating
@@ -16,6 +17,7 @@ from tenantfair.runs.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.pool import ThreadPool
 from tenantfair.worker.task_processes.attempt import ProcessAttempt
 from tenantfair.worker.task_processes.launcher import Launcher
 from tenantfair.worker.task_processes.messages import Declined, Setup
@@ -37,12 +39,26 @@ class Isolator:
         # By path, whether a task has `isolated=True`, as far as that is known.
         self._requests: dict[str, bool] = {}
 
-    def use(self, launcher: Launcher) -> None:
-        """Let runs execute in the processes that `launcher` starts."""
+    def use(self, launcher: Launcher, threads: ThreadPool | None = None) -> None:
+        """Let runs execute in the processes that `launcher` starts. A pool's `threads` each need one."""
         config, is_pool = self._config, self._is_pool
         setup = Setup(config.worker_id, config.concurrency, config.queues, config.has_several, is_pool)
         setup = setup._replace(max_tasks=config.process_max_tasks, max_rss=config.max_rss)
         self._pool = ProcessPool(launcher, setup, config.concurrency if is_pool else 0)
+        if is_pool and threads:
+            self._pool.on_missing = threads.withhold
+            threads.withhold(config.concurrency)
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether every run needs a task process, and none can be had."""
+        return self._pool is not None and self._pool.is_broken
+
+    @property
+    def fatal(self) -> ConfigurationError | None:
+        """The error that ends the worker, if that has been so from its start."""
+        error = self._pool.fatal if self._pool else None
+        return ConfigurationError(f"no task process can be started: {error}") if error else None
 
     def shield(self, leases: Iterable[HeldLease]) -> None:
         """Note the runs that have lost their worker repeatedly.
@@ -93,10 +109,13 @@ class Isolator:
             return monitor.draining.is_set() or monitor.lost.is_set() or monitor.control.is_abandoned
 
         while True:
+            owner = self._owner(lease, context)
             try:
-                if (process := pool.acquire(self._owner(lease, context), gives_up)) is None:
+                if (process := pool.acquire(owner, gives_up)) is None:
                     return Released(lease, started=False)
             except OSError as error:
+                if self._is_pool and owner == SHARED:  # this worker claims it again only with a process
+                    return Released(lease, started=False)
                 return _not_launched(lease, context, error)
             attempt = ProcessAttempt(held, context, process)
             if (outcome := attempt.run(pool, generation)) is Declined.NEEDS_OWN_PROCESS:

@@ -12,12 +12,11 @@ import logging
 import os
 import signal
 import socket
-import subprocess
 import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from multiprocessing import Pipe
@@ -31,11 +30,18 @@ from tenantfair import frameworks
 from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.sessions import pools
 from tenantfair.telemetry.failures import flush_reports, skip_unread_framework_records
+from tenantfair.worker.system.spawning import Program, inherit
+from tenantfair.worker.system.watchdog_process import wants_cpu
 from tenantfair.worker.task_processes.child import Child
-from tenantfair.worker.task_processes.messages import EXIT_SECONDS, START_SECONDS, Setup
+from tenantfair.worker.task_processes.messages import (
+    EXIT_SECONDS,
+    LONGEST_START_SECONDS,
+    START_SECONDS,
+    ServeForks,
+    Setup,
+)
 
-# The environment variable that gives a new interpreter the file descriptor of its connection to the worker.
-_VARIABLE: Final = "TENANTFAIR_LAUNCHER"
+_CHECK_SECONDS: Final = 1.0
 
 
 class Launched(NamedTuple):
@@ -50,10 +56,12 @@ class Launched(NamedTuple):
         with suppress(OSError):
             self.connection.send(message)
 
-    def greet(self, setup: Setup | None) -> Any:
-        """Send the first message, None to a fork server. Return the answer, or None if none comes in time."""
-        self.send(setup)
-        return _receive(self.connection, START_SECONDS)
+    def wait_until_ready(self) -> Any:
+        """Return the answer to its role, or None if it ends or hangs first. A slow CPU is no hang."""
+        patience, end = START_SECONDS, time.monotonic() + LONGEST_START_SECONDS
+        while patience > 0 and time.monotonic() < end and not self.connection.poll(_CHECK_SECONDS):
+            patience -= 0 if wants_cpu(self.pid) else _CHECK_SECONDS
+        return _receive(self.connection, 0)
 
     def kill(self) -> None:
         """Kill the process, and whatever its tasks have started."""
@@ -64,19 +72,19 @@ class Launched(NamedTuple):
 class Launcher:
     """Starts processes in the folder and the environment in which the worker was started."""
 
-    def __init__(
-        self, command: Sequence[str], environment: Mapping[str, str], folder: str | None, *, preload: bool
-    ) -> None:
-        self._command, self._environment, self._folder = command, dict(environment), folder or os.getcwd()
-        self._preload = preload
+    def __init__(self, program: Program, *, preload: bool) -> None:
+        self._program, self.preload = program, preload
         # The system libraries of macOS can crash in a fork.
         self._can_fork = sys.platform != "darwin"
         self._lock = threading.Lock()
         self._server: Launched | None = None
 
-    def launch(self, *, is_single_use: bool) -> Launched:
+    def launch(self, setup: Setup) -> Launched:
         """Start a task process. It may wait for the fork server to start. Raises `OSError`."""
-        return ((self._preload or is_single_use) and self._fork()) or self._spawn()
+        if (self.preload or setup.is_single_use) and (fork := self._fork()):
+            fork.send(setup)
+            return fork
+        return self._spawn(setup)
 
     def stop_fork_server(self) -> None:
         """End the fork server. Its forks go on, and the next one loads the project anew."""
@@ -85,24 +93,16 @@ class Launcher:
             server.kill()
             in_thread(server.wait)
 
-    def _spawn(self) -> Launched:
-        ours, theirs = Pipe()
-        with theirs:
-            process = subprocess.Popen(  # noqa: S603 - this command again
-                self._command,
-                env=self._environment | {_VARIABLE: str(theirs.fileno())},
-                cwd=self._folder,
-                pass_fds=[theirs.fileno()],
-                start_new_session=True,
-            )
-        return Launched(process.pid, ours, process.wait)
+    def _spawn(self, role: Setup | ServeForks) -> Launched:
+        process, connection = self._program.spawn("task", role)
+        return Launched(process.pid, connection, process.wait)
 
     def _fork(self) -> Launched | None:
         """Return a fork, or None if there must be none or the server has failed."""
         with self._lock:
             if (server := self._server) is None and self._can_fork:
-                server = self._server = self._spawn()
-                self._can_fork = server.greet(None) is not False or self._preload
+                server = self._server = self._spawn(ServeForks())
+                self._can_fork = server.wait_until_ready() is not False or self.preload
             if server is not None and self._can_fork:
                 (ours, theirs), (status, its_status) = Pipe(), Pipe()
                 with theirs, its_status, _socket_of(server.connection) as requests, suppress(OSError):
@@ -113,18 +113,15 @@ class Launcher:
         return None
 
 
-def serve_if_asked() -> None:
-    """Be a task process or the fork server, and then exit, if a `Launcher` has started this process."""
-    if (number := os.environ.pop(_VARIABLE, None)) is None:
-        return
-    worker = _inherit(int(number))
+def serve(role: Setup | ServeForks, worker: Connection[Any, Any]) -> NoReturn:
+    """Be a task process or the fork server, and then exit."""
     for framework in frameworks.enabled().values():
         framework.preload()
     skip_unread_framework_records()
     connections.close_all()
     pools.open_on_demand()
-    if (setup := _receive(worker, None)) is not None:
-        Child(worker, setup, time.time()).serve()
+    if isinstance(role, Setup):
+        Child(worker, role, time.time()).serve()
     else:
         with suppress(ConnectionError):  # the worker has ended
             _serve_forks(worker)
@@ -143,7 +140,7 @@ def _serve_forks(worker: Connection[Any, Any]) -> None:
     with worker:
         requests = _socket_of(worker)
     while descriptors := socket.recv_fds(requests, 1, 2)[1]:
-        with _inherit(descriptors[0]) as link, _inherit(descriptors[1]) as status:
+        with inherit(descriptors[0]) as link, inherit(descriptors[1]) as status:
             if os.fork() == 0:
                 requests.close()
                 _fork_and_wait(link, status, loaded_at)
@@ -192,11 +189,6 @@ def _receive(connection: Connection[Any, Any], seconds: float | None) -> Any:
         return connection.recv() if connection.poll(seconds) else None
     except (EOFError, OSError):
         return None
-
-
-def _inherit(descriptor: int) -> Connection[Any, Any]:
-    os.set_inheritable(descriptor, False)
-    return Connection(descriptor)
 
 
 def _socket_of(connection: Connection[Any, Any]) -> socket.socket:

@@ -9,8 +9,10 @@ from tenantfair.claim.records import Lease
 from tenantfair.metrics.store import Key
 from tenantfair.runs import Outcome
 
-# How long a process may take to set the project up, to end an interrupted task, and to run its exit hooks.
+# How long a process may wait for anything but the CPU while it sets the project up, and take for that in all.
 START_SECONDS: Final = 120.0
+LONGEST_START_SECONDS: Final = 3600.0
+# How long it may take to end an interrupted task, and to run its exit hooks.
 KILL_SECONDS: Final = 1.0
 EXIT_SECONDS: Final = 5.0
 # How long a task that is cut off at the end of a drain gets to run its clean-up.
@@ -18,7 +20,7 @@ UNWINDING_SECONDS: Final = 0.5
 
 
 class Setup(NamedTuple):
-    """To a new process: its worker's options. Once it is ready, it answers with its version of tenantfair."""
+    """The role of a task process. Once it is ready, it answers with its version of tenantfair."""
 
     worker_id: str
     concurrency: int
@@ -30,6 +32,10 @@ class Setup(NamedTuple):
     max_rss: int | None = None
     # Whether it is for one attempt of a task with `isolated=True`.
     is_single_use: bool = False
+
+
+class ServeForks:
+    """The role of the fork server. It answers whether the project is safe to fork."""
 
 
 class Order(NamedTuple):

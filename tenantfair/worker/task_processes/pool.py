@@ -9,14 +9,18 @@ from __future__ import annotations
 import math
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from tenantfair import __version__
+from tenantfair import __version__, metrics
+from tenantfair.worker.config import worker_log
+from tenantfair.worker.system.spawning import LOADED_BESIDE
 from tenantfair.worker.task_processes.launcher import Launched, Launcher
 from tenantfair.worker.task_processes.messages import EXIT_SECONDS, Request, Setup
+from tenantfair.worker.waiting import backoff
 
 SHARED: Final = "shared"
 SINGLE_USE: Final = "single use"
@@ -27,6 +31,10 @@ _MOST_ISOLATED: Final = 10
 _MOST_STARTING: Final = 4
 _IDLE_SECONDS: Final = 30.0
 _CHECK_SECONDS: Final = 0.1
+_LONGEST_BACKOFF: Final = 30.0
+# This many replacements in this time are often.
+_OFTEN: Final = 5
+_OFTEN_SECONDS: Final = 600.0
 
 
 @dataclass(eq=False, slots=True)
@@ -61,8 +69,22 @@ class ProcessPool:
         self._changed = threading.Condition()
         self._all: list[TaskProcess] = []
         self._waiters: list[_Waiter] = []
-        # After a failed start, only a run that needs a process starts another.
-        self._has_failed = False
+        # It is told for how many of the worker's slots there is no process.
+        self.on_missing: Callable[[int], None] = lambda _: None
+        # The runs that keep their slot while their process is replaced.
+        self._holding = 0
+        # Of shared processes: the failed starts since the last good one, and when to try again.
+        self._failures, self._retry_at = 0, 0.0
+        self._has_started = False
+        # Set if no shared process ever could start.
+        self.fatal: OSError | None = None
+        self._replaced_at: deque[float] = deque(maxlen=_OFTEN)
+        self._is_advised = False
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether it has none of its `size` processes, and the last has failed to start."""
+        return bool(self._size and self._failures and not self._of(SHARED, "idle", "busy"))
 
     def acquire(self, owner: Hashable, gives_up: Callable[[], bool]) -> TaskProcess | None:
         """Wait in turn for a process. Return None if it `gives_up()`; raise `OSError` if none can start."""
@@ -91,8 +113,25 @@ class ProcessPool:
         """Wait until the shared processes that are starting now are ready."""
         with self._changed:
             starting = self._of(SHARED, "starting")
+            self._holding += 1
+            self._assign()
             while any(each.state == "starting" for each in starting) and not gives_up():
                 self._changed.wait(_CHECK_SECONDS)
+            self._holding -= 1
+            self._assign()
+
+    def note_used_up(self) -> None:
+        """Note that a process has reached a limit. If that happens often, advise `--preload` once."""
+        with self._changed:
+            self._replaced_at.append(now := time.monotonic())
+            is_often = len(self._replaced_at) == _OFTEN and now - self._replaced_at[0] < _OFTEN_SECONDS
+            if not is_often or self._is_advised or self.launcher.preload:
+                return
+            self._is_advised = True
+        message = (
+            "Task processes are replaced often, and each loads the project anew. --preload would fork them"
+        )
+        worker_log(self._setup.worker_id).warning("settings_doubtful", message)
 
     def tend(self, *, is_draining: bool) -> None:
         """Start missing processes, retire those that were idle for long, and kill those that do not exit."""
@@ -112,7 +151,7 @@ class ProcessPool:
     def close(self) -> None:
         """Let the idle processes run their exit hooks, kill the others, and wait for all."""
         with self._changed:
-            self._size, self._has_failed, processes = 0, True, self._all[:]
+            self._size, processes = 0, self._all[:]
             for process in processes:
                 if process.state in ("starting", "busy"):
                     process.kill()
@@ -136,8 +175,13 @@ class ProcessPool:
             unserved[owner] = min(unserved.get(owner, 0) + 1, _MOST_STARTING)
             if unserved[owner] > len(self._of(owner, "starting")) and self._make_room(owner):
                 self._start(owner)
-        if not self._has_failed:
-            for _ in range(self._size - len(self._of(SHARED, "starting", "idle", "busy"))):
+        missing = self._size - len(self._of(SHARED, "idle", "busy"))
+        self.on_missing(max(missing - self._holding, 0))
+        if time.monotonic() >= self._retry_at:
+            # After a failure, one at a time.
+            for _ in range(
+                (min(missing, 1) if self._failures else missing) - len(self._of(SHARED, "starting"))
+            ):
                 self._start(SHARED)
 
     def _answer(self, waiter: _Waiter, answer: TaskProcess | OSError) -> None:
@@ -175,8 +219,9 @@ class ProcessPool:
         try:
             self._run(process)
         except OSError as error:
+            if process.owner == SHARED and self._size:
+                self._note_failure(error)
             with self._changed:
-                self._has_failed = True
                 if waiter := next((each for each in self._waiters if each.owner == process.owner), None):
                     self._answer(waiter, error)
         finally:
@@ -186,19 +231,33 @@ class ProcessPool:
                 self._all.remove(process)
                 self._assign()
 
+    def _note_failure(self, error: OSError) -> None:
+        worker_log(self._setup.worker_id).error(
+            "launch_failed", "A task process cannot be started: %s", error
+        )
+        metrics.increment("tenantfair_worker_events_total", event="launch_error")
+        with self._changed:
+            self._failures += 1
+            pause = backoff(max(self._failures - self._size, 0) + 4, longest=_LONGEST_BACKOFF)
+            self._retry_at = time.monotonic() + pause
+            # The first ones start together, so one more is tried alone.
+            if self._failures > self._size > 0 and not self._has_started:
+                self.fatal = error
+
     def _run(self, process: TaskProcess) -> None:
         """Start the process, offer it once it is ready, and wait for its end."""
         setup = self._setup._replace(is_single_use=process.owner == SINGLE_USE)
-        launched = process.launched = self.launcher.launch(is_single_use=setup.is_single_use)
-        version = launched.greet(setup) if process.state == "starting" else None
+        launched = process.launched = self.launcher.launch(setup)
+        version = launched.wait_until_ready() if process.state == "starting" else None
         if version == __version__:
-            self._has_failed = False
+            if process.owner == SHARED:
+                self._failures, self._retry_at, self._has_started = 0, 0.0, True
             self.release(process, can_stay=True)
         else:
             launched.kill()
         process.exit_code = launched.wait()
         launched.kill()
         if version is None:
-            raise OSError("it has ended or hung while it set the project up")
+            raise OSError(f"it has ended or hung while it set the project up. {LOADED_BESIDE}")
         if version != __version__:
             raise OSError(f"tenantfair {version} has been installed; restart the worker")

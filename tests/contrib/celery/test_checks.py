@@ -31,6 +31,8 @@ def test_a_project_without_tasks_setting_has_no_message(settings):
         ({"APP": 3}, "must be a dotted path"),
         ({"TENANT": "tests.contrib.celery.project.calls"}, "must be the dotted path of a function"),
         ({"TENANT": "os.path.basename"}, "must take (name, args, kwargs)"),
+        ({"TENANT_FIRST": "yes"}, "True or False"),
+        ({"TENANT_FIRST": True}, "needs a function"),
         ({"TENNANT": "x"}, "TENANT"),
         ({"FIRST_PRIORITY": "redis"}, "'highest' or 'lowest'"),
     ],
@@ -126,3 +128,29 @@ def test_what_task_processes_honour_is_not_reported(conf, settings):
 def test_a_private_name_that_celery_has_lost_is_reported(monkeypatch):
     monkeypatch.delattr("celery.result.AsyncResult._maybe_set_cache")
     assert ids() == ["W012"]
+
+
+def deployment_ids():
+    found = run_checks(tags=["tenantfair"], include_deployment_checks=True, databases=[])
+    return {message.id.removeprefix("tenantfair.") for message in found}
+
+
+def test_eager_tasks_are_reported_for_a_deployment_only(conf):
+    assert "W210" not in deployment_ids()
+    conf.task_always_eager = True
+    assert ("W210" in deployment_ids(), ids()) == (True, [])
+
+
+def test_celerys_time_limit_is_enough_unless_there_are_other_tasks(conf, settings):
+    conf.task_time_limit = 60
+    assert "W010" in deployment_ids()
+    settings.TASKS = {}
+    assert "W010" not in deployment_ids()
+    conf.task_time_limit = None
+    assert "W010" in deployment_ids()
+
+
+@pytest.mark.parametrize(("broker", "expected"), [("memory://", ["W209"]), ("tenantfair://", []), (None, [])])
+def test_a_second_app_with_a_broker_of_its_own_is_reported(broker, expected):
+    with Celery("second", broker=broker, set_as_current=False):
+        assert ids() == expected

@@ -10,7 +10,7 @@ from django.db import Error, connection, transaction
 from django.db.models.functions import Now
 
 from tenantfair import runs
-from tenantfair.contrib.celery import attempts
+from tenantfair.contrib.celery import attempts, revoking
 from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.execution.resolve import MOST_MISFITS
@@ -160,6 +160,34 @@ def test_a_cancel_that_is_rolled_back_is_not_announced(any_backend):  # noqa: F8
         runs.cancel(result.id)
         transaction.set_rollback(True)
     assert (result.state, calls) == ("PENDING", [])
+
+
+@pytest.mark.parametrize("in_bulk", [False, True])
+def test_a_worker_announces_a_cancel_if_its_own_process_could_not(any_backend, monkeypatch, in_bulk):  # noqa: F811
+    def a_while_later():
+        Run.objects.exclude(wake_at=None).update(wake_at=Now())
+        drain()
+
+    result = act.delay()
+    with monkeypatch.context() as outage:
+        outage.setattr(revoking, "announce", lambda _: 1 / 0)
+        outage.setattr("celery.app.autoretry.get_exponential_backoff_interval", lambda **_: 600)
+        if in_bulk:
+            runs.cancel_many(queue="celery")
+        else:
+            runs.cancel(result.id)
+        a_while_later()
+    assert calls == []
+
+    a_while_later()
+
+    assert (result.state, calls) == ("REVOKED", ["task_revoked"])
+
+
+def test_an_announced_cancel_leaves_no_reminder(any_backend):  # noqa: F811
+    runs.cancel(act.delay().id)
+
+    assert not Run.objects.filter(task_path__endswith="announce_cancelled").exists()
 
 
 def test_a_poisoned_task_is_pending_again_after_an_operators_retry():

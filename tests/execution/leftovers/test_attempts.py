@@ -12,8 +12,8 @@ from tenantfair import runs
 from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.worker import Worker
-from tenantfair.worker.process.watchdog_process import exists
 from tenantfair.worker.services import timeouts
+from tenantfair.worker.system.watchdog_process import exists
 from tests.support.worker_parts import running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -20,7 +20,7 @@ import pytest
 from tenantfair import process_table
 from tenantfair.execution.leftovers import processes
 from tenantfair.runs import Retry
-from tenantfair.worker.process.watchdog_process import exists
+from tenantfair.worker.system.watchdog_process import exists
 from tests.execution.leftovers.rig import wait
 from tests.execution.steps import async_step, step
 from tests.support.worker_parts import until

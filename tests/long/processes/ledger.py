@@ -22,7 +22,7 @@ VARIABLE = "PROCESS_LEDGER"
 
 def is_isolated(pid: int | str = "self") -> bool:
     """Return whether the process is a task process, or one that forks those."""
-    return b"TENANTFAIR_LAUNCHER=" in Path(f"/proc/{pid}/environ").read_bytes()
+    return b"TENANTFAIR_PROCESS=task:" in Path(f"/proc/{pid}/environ").read_bytes()
 
 
 def parent_of(pid: int) -> int:

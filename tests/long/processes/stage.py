@@ -137,7 +137,7 @@ class WorkerProcess:
 
 def _is_supervised(pid: int) -> bool:
     with suppress(OSError):
-        return b"TENANTFAIR_SUPERVISOR=" in Path(f"/proc/{pid}/environ").read_bytes()
+        return b"TENANTFAIR_PROCESS=" in Path(f"/proc/{pid}/environ").read_bytes()
     return False
 
 

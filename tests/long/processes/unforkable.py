@@ -6,6 +6,7 @@ import os
 import socket
 import threading
 
+from tenantfair import process_kind
 from tests.long.processes import ledger
 from tests.long.processes.settings import *  # noqa: F403
 
@@ -20,5 +21,12 @@ elif os.environ["PROCESS_HOLDS"] == "socket":
     sockets = socket.socketpair()
 atexit.register(ledger.append, {"event": "exit", "pid": os.getpid()})
 
-if "TENANTFAIR_LAUNCHER" in os.environ and "PROCESS_CANNOT_START" in os.environ:
+ledger.append({"event": "loaded", "kind": process_kind()})
+if process_kind() == "task" and (
+    "PROCESS_CANNOT_START" in os.environ or os.path.exists(f"{os.environ[ledger.VARIABLE]}.broken")
+):
     raise SystemExit(1)
+if (port := os.environ.get("PROCESS_PORT")) and str(process_kind()) not in os.environ.get(
+    "PROCESS_SKIPS", ""
+):
+    server = socket.create_server(("127.0.0.1", int(port)))

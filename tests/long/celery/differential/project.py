@@ -1,6 +1,7 @@
 """Tasks, hooks and receivers that write down what they see."""
 
 import asyncio
+import contextvars
 import json
 import logging
 import os
@@ -242,3 +243,15 @@ def use_client():
 @app.task
 def pool():
     return clients["pool"]
+
+
+@app.task(bind=True, base=AbortableTask, track_started=True)
+def abort_after_progress(self):
+    seen, task_id = [], self.request.id
+    for _ in range(2):
+        # Outside the task's context, as in a web process.
+        contextvars.Context().run(lambda: self.AsyncResult(task_id).abort())
+        seen.append(self.is_aborted())
+        self.update_state(state="PROGRESS")
+        seen.append(self.is_aborted())
+    return seen

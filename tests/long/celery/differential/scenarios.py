@@ -54,6 +54,8 @@ SCENARIOS = {
     "log and print": p.talk.s(),
     "set-up": p.seen_set_up.s(),
     "task in the URLs": p.app.signature("in_urls"),
+    "task of a second app": p.app.signature("of_second_app"),
+    "abort after progress": p.abort_after_progress.s(),
     "main thread": p.is_main_thread.s(),
     "signal handler": p.handle_signal.s(),
     "event loop": p.use_loop.s(),
@@ -70,6 +72,7 @@ def play():
         p.echo.apply_async([1], task_id="rollback")
         transaction.set_rollback(True)
     results = {name: call.apply_async(task_id=name) for name, call in SCENARIOS.items()}
+    results["sent in ready()"] = p.app.AsyncResult("sent in ready()")
     ends = {}
     for name, result in results.items():
         value = result.get(timeout=30, propagate=False)

@@ -3,8 +3,9 @@
 import os
 
 from tests.long.processes.settings import *  # noqa: F403
-from tests.long.processes.settings import TENANTFAIR
+from tests.long.processes.settings import INSTALLED_APPS, TENANTFAIR
 
+INSTALLED_APPS = [f"{__package__}.early.Early", *INSTALLED_APPS]
 ROOT_URLCONF = f"{__package__}.urls"
 CELERY_BROKER_URL = CELERY_RESULT_BACKEND = os.environ["BROKER"]
 if CELERY_BROKER_URL == "tenantfair://":

@@ -75,7 +75,7 @@ def test_only_the_deliberate_differences_remain(make_stage):
         ("threads", (DELIBERATE | WITH_THREADS).keys() - {"task_revoked"}),
     ):
         with closing(Side(make_stage(), pool, "tenantfair://")) as side:
-            seen = side.observe(side.start_worker(f"--pool={pool}", "--concurrency=2"))
+            seen = side.observe(side.start_worker(f"--pool={pool}", "--concurrency=2", "--preload"))
 
         different = {name: (expected[name], seen[name]) for name in expected if expected[name] != seen[name]}
         assert different.keys() == deliberate, "\n".join(map(str, [pool, *different.items()]))

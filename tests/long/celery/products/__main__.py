@@ -42,13 +42,17 @@ def network_namespace():
 def main():
     parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
     parser.add_argument("--only", choices=PRODUCTS)
-    only = parser.parse_args().only
+    parser.add_argument("--cost", action="store_true", help="compare memory and CPU with Celery's instead")
+    options = parser.parse_args()
+    only, flags = options.only, ["--cost"] * options.cost
     if sys.version_info < (3, 13) or not all(map(shutil.which, ("redis-server", "git"))):
         sys.exit("The products need Python 3.13 or newer, git, and redis-server for their caches.")
     prefix, codes = network_namespace(), {}
     for product in [only] if only else PRODUCTS:
         install(product)
-        codes[product] = subprocess.call([*prefix, sys.executable, "-m", f"{__package__}.switch", product])
+        codes[product] = subprocess.call(
+            [*prefix, sys.executable, "-m", f"{__package__}.switch", product, *flags]
+        )
     print(", ".join(f"{product} {'FAILED' if code else 'passed'}" for product, code in codes.items()))
     return any(codes.values())
 

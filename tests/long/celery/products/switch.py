@@ -11,6 +11,7 @@ from pathlib import Path
 import redis
 
 from example_project.devserver.postgres import PrivateServer, find_binaries
+from tests.long.celery.products import cost
 from tests.support import celery_guide
 from tests.support.docs_pages import ROOT
 from tests.support.redis_server import private_redis
@@ -85,7 +86,7 @@ class Site:
         assert "Traceback" not in log.read_text(), f"see {log}"
 
 
-def main(product):
+def main(product, *flags):
     with PrivateServer() as server, private_redis() as port, tempfile.TemporaryDirectory() as folder:
         site = Site(product, Path(folder), server, port)
         site.create_tables()
@@ -93,6 +94,9 @@ def main(product):
             site.run("python manage.py collectstatic --no-input")
         old_broker = redis.Redis("127.0.0.1", port, db=1)
         old_broker.flushall()
+        if "--cost" in flags:
+            cost.compare(site)
+            return
         site.switch_and_use()
         assert not old_broker.keys(), "the old broker is still in use"
         refused = Path(folder, "refused.log")
@@ -100,4 +104,4 @@ def main(product):
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(*sys.argv[1:])

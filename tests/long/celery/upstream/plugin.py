@@ -130,6 +130,7 @@ def _worker(request, celery_session_app, celery_includes, celery_class_tasks, **
     from celery.worker import state
 
     from tenantfair.worker import Worker
+    from tenantfair.worker.system.spawning import Program
     from tenantfair.worker.task_processes.launcher import Launcher
 
     global session_app  # noqa: PLW0603
@@ -143,7 +144,7 @@ def _worker(request, celery_session_app, celery_includes, celery_class_tasks, **
     if worker.config.pool == "processes":
         code = f"from {__name__} import serve_tasks; serve_tasks()"
         command = [sys.executable, "-c", code, json.dumps(request.getfixturevalue("celery_config"))]
-        worker.isolate_with(Launcher(command, os.environ, None, preload=False))
+        worker.isolate_with(Launcher(Program(command, os.environ), preload=False))
     thread = threading.Thread(target=worker.run, daemon=True)
     thread.start()
     # The first test's timeout is too short for the start of a task process on a busy machine.
@@ -163,6 +164,7 @@ def serve_tasks():
     tasks = session_app.loader.import_task_module("t.integration.tasks")
     session_app.register_task(tasks.ClassBasedAutoRetryTask)
 
-    from tenantfair.worker.task_processes.launcher import serve_if_asked
+    from tenantfair.worker.system.spawning import receive_role
+    from tenantfair.worker.task_processes.launcher import serve
 
-    serve_if_asked()
+    serve(*receive_role())

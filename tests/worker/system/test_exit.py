@@ -5,14 +5,14 @@ import sys
 
 import pytest
 
-from tenantfair.worker.process import exit
+from tenantfair.worker.system import exit
 
 WITHOUT_THE_EARLY_HOOK = """
 import threading, time
 import django
 
 django.setup()
-from tenantfair.worker.process import exit
+from tenantfair.worker.system import exit
 
 del threading._register_atexit
 threading.Thread(target=time.sleep, args=[60]).start()

@@ -17,8 +17,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from tenantfair.worker.process import signals
-from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.system import signals
+from tenantfair.worker.system.signals import StopRequests
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 
 forking = multiprocessing.get_context("fork")
@@ -137,7 +137,7 @@ import atexit, functools, signal, sys, time
 import django
 
 django.setup()
-from tenantfair.worker.process import exit, signals
+from tenantfair.worker.system import exit, signals
 
 stop = functools.partial(signal.raise_signal, signal.SIGTERM)
 signals.monotonic = lambda: 0

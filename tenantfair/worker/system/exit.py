@@ -22,8 +22,8 @@ from typing import Final, NoReturn
 from tenantfair.execution import leftovers
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
-from tenantfair.worker.process.exit_codes import EXIT_FORCED
-from tenantfair.worker.process.signals import on_next_stop
+from tenantfair.worker.system.exit_codes import EXIT_FORCED
+from tenantfair.worker.system.signals import on_next_stop
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
 

@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import Any
 
 from tenantfair import process_table
-from tenantfair.worker.process.lease_table import (
+from tenantfair.worker.system.lease_table import (
     ALIVE_AT,
     FROZEN_SECONDS,
     IS_SETTLED,
@@ -167,6 +167,11 @@ def cpu_time(pid: int) -> str:
 def is_stopped(pid: int) -> bool:
     """Return whether a signal or a debugger has stopped a process."""
     return _status(pid, slice(1), "state").startswith(("T", "t"))
+
+
+def wants_cpu(pid: int) -> bool:
+    """Return whether a process's main thread runs, or waits for the CPU."""
+    return _status(pid, slice(1), "state").startswith("R")
 
 
 def exists(pid: int) -> bool:

@@ -11,6 +11,8 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
+from tenantfair.worker.system.spawning import Program
+
 _resolved = cache(os.path.realpath)
 
 
@@ -70,11 +72,11 @@ def given_environment() -> dict[str, str]:
     return environment
 
 
-def without_project(module: str) -> tuple[list[str], dict[str, str]]:
-    """Return the command and environment that call `main()` of our `module`, and load no start-up hook."""
+def without_project(module: str) -> Program:
+    """Return the program that calls `main()` of our `module`, and loads no start-up hook."""
     paths = map(_resolved, [*sys.path, str(Path(__file__).parents[3])])
     command = [_in_resolved_folder(sys.executable), "-SPc", f"from {module} import main; main()"]
-    return command, os.environ | {"PYTHONPATH": os.pathsep.join(paths)}
+    return Program(command, os.environ | {"PYTHONPATH": os.pathsep.join(paths)})
 
 
 def _script() -> str:

@@ -24,10 +24,10 @@ from tenantfair.runs.isolating import Harm
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases
-from tenantfair.worker.process.children import Death
-from tenantfair.worker.process.lease_table import ALIVE_AT, UNSTARTED, Row
-from tenantfair.worker.process.signals import StopRequests
 from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.supervision.children import Death
+from tenantfair.worker.system.lease_table import ALIVE_AT, UNSTARTED, Row
+from tenantfair.worker.system.signals import StopRequests
 
 # After this long, the remaining leases are left to expire.
 _SECONDS: Final = 10.0

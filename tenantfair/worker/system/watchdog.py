@@ -21,10 +21,10 @@ from tenantfair import process_table
 from tenantfair.claim.records import Lease
 from tenantfair.sql import load
 from tenantfair.telemetry.logs import EventLog
-from tenantfair.worker.process import watchdog_process
-from tenantfair.worker.process.commands import without_project
-from tenantfair.worker.process.lease_table import ALIVE_AT, RENEWED_AT, LeaseTable
-from tenantfair.worker.process.shared_files import open_shared_file
+from tenantfair.worker.system import watchdog_process
+from tenantfair.worker.system.commands import without_project
+from tenantfair.worker.system.lease_table import ALIVE_AT, RENEWED_AT, LeaseTable
+from tenantfair.worker.system.shared_files import open_shared_file
 
 logger = logging.getLogger("tenantfair.worker")
 
@@ -103,16 +103,10 @@ class Watchdog:
             self.log.warning("keeper_died", "The watchdog process has died; starting another")
         configuration = self._configuration()
         self._compare_at = time.monotonic() + self._interval
-        command, environment = without_project(watchdog_process.__name__)
+        program = without_project(watchdog_process.__name__)
         try:
-            self._process = subprocess.Popen(  # noqa: S603 - our own file
-                command,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.DEVNULL,
-                env=environment,
-                pass_fds=self.table.place[:1],
-                # Signals meant for the worker must not reach it, or leases would expire during a drain.
-                start_new_session=True,
+            self._process = program.start(
+                self.table.place[:1], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
             )
             assert self._process.stdin is not None  # noqa: S101 - a pipe was asked for
             self._process.stdin.write(_line(configuration))

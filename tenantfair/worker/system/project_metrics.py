@@ -21,7 +21,7 @@ from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.prometheus import DomainCollector, gauges_left_out
 from tenantfair.telemetry.logs import EventLog
-from tenantfair.worker.process.metrics_server import (
+from tenantfair.worker.system.metrics_server import (
     EVERYTHING,
     OUR_PREFIX,
     MetricsServer,

@@ -18,23 +18,35 @@ from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from functools import partial
-from typing import IO, Any, Final, NoReturn
+from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
 
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
-from tenantfair.worker.process.children import CHECK_SECONDS, DUMP_SIGNAL, Child, Death, reap
-from tenantfair.worker.process.commands import without_project
-from tenantfair.worker.process.lease_table import IS_SETTLED, SETTLING_SECONDS, STARTS
-from tenantfair.worker.process.shared_files import open_shared_file
-from tenantfair.worker.process.signals import (
+from tenantfair.worker.supervision.children import (
+    CHECK_SECONDS,
+    DUMP_SIGNAL,
+    Child,
+    Death,
+    Settle,
+    Work,
+    reap,
+)
+from tenantfair.worker.system.commands import without_project
+from tenantfair.worker.system.exit_codes import EXIT_NO_SCRIPT
+from tenantfair.worker.system.lease_table import IS_SETTLED, SETTLING_SECONDS, STARTS
+from tenantfair.worker.system.shared_files import open_shared_file
+from tenantfair.worker.system.signals import (
     StopRequests,
     describe_exit,
     hold_signals,
     project_signals,
     release_signals,
 )
+from tenantfair.worker.system.spawning import LOADED_BESIDE, Program
 from tenantfair.worker.waiting import backoff
+
+if TYPE_CHECKING:  # the supervisor runs without Django
+    from tenantfair.frameworks import Phase
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
 
@@ -50,8 +62,10 @@ _MOST_DAMAGED: Final = 2
 _FORCED_SECONDS: Final = 2.0
 # How long a log record waits for a worker before it goes to stderr.
 _RELAY_SECONDS: Final = 20.0
-# Python's exit code if the script is gone, as when an old release has been deleted.
-_EXIT_NO_SCRIPT: Final = 2
+_BESIDE_PREDECESSOR: Final = (
+    "while it loaded the project beside the worker that it replaces. If the project opens a port while it"
+    " loads, let it go on when that is taken"
+)
 _NEVER_STARTED: Final = (
     "before it had started. Each process runs the command line again. If the project can be set up only"
     ' once, as under a lock, start the worker with call_command("tenantfair_worker")'
@@ -71,7 +85,7 @@ class _Slot:
     start_at: float = 0.0
     healthy_at: float = -math.inf
     is_done: bool = False
-    phase: str = "stopped"
+    phase: Phase = "stopped"
 
     def workers(self) -> list[Child]:
         return [*self.predecessors, *filter(None, [self.child])]
@@ -82,17 +96,14 @@ class _Slot:
 
 
 class Supervisor:
-    """Runs `command` in children until stopped. `options` are those of `tenantfair_worker`.
+    """Runs `program` in children until stopped. `options` are those of `tenantfair_worker`.
 
     Without `processes` there is one worker, which gets the standard input. The command then ends when that
     worker chooses to, and `max_tasks` counts for it and its successors together.
     """
 
-    def __init__(
-        self, command: list[str], environment: dict[str, str], folder: str | None, options: dict[str, Any]
-    ) -> None:
-        self._start = partial(Child, command, environment, folder)
-        self._options = options | {"began_at": time.monotonic(), "folder": folder}
+    def __init__(self, program: Program, options: dict[str, Any]) -> None:
+        self._program, self._options, self._began_at = program, options, time.monotonic()
         self._forwarded: list[int] = []
         self._is_single = options["processes"] is None
         self._slots = [_Slot(number + 1) for number in range(options["processes"] or 1)]
@@ -115,7 +126,7 @@ class Supervisor:
         file = open_shared_file()
         pickle.dump(self, file)
         file.seek(0)
-        command, environment = without_project(__name__)
+        command, environment, _ = without_project(__name__)
         # The original arguments are for `ps` and `pgrep`.
         arguments = [*command, str(file.fileno()), *sys.argv]
         hold_signals(*self._forwarded)
@@ -147,7 +158,7 @@ class Supervisor:
 
     def _serve_metrics(self, stack: ExitStack) -> None:
         if address := self._options["metrics_port"]:
-            from tenantfair.worker.process import metrics_server  # noqa: PLC0415 - large, and seldom needed
+            from tenantfair.worker.system import metrics_server  # noqa: PLC0415 - large, and seldom needed
 
             sockets = {slot.number: slot.metrics_socket for slot in self._slots}
             workers = metrics_server.Workers(lambda: self._totals, sockets, has_labels=not self._is_single)
@@ -243,6 +254,8 @@ class Supervisor:
             # Before and after its work, a worker has no handler for a signal that is sent to all processes.
             is_harmless = (code == -signal.SIGTERM) if child.tables else (code < 0)
             self._stop_with(EXIT_DRAINED if is_harmless else EXIT_UNDRAINED if child.killed_as else code)
+        elif child.had_predecessor and not child.has_reported and code not in (EXIT_NO_SCRIPT, EXIT_UNFIT):
+            self._back_off(slot, f"{ended} {_BESIDE_PREDECESSOR}")
         elif code == EXIT_DRAINED and not child.has_reported:
             if self._is_single or self._options["batch"]:
                 slot.is_done = True
@@ -258,7 +271,7 @@ class Supervisor:
         elif is_chosen and report.is_incomplete:
             slot.is_done = True
             self._codes.add(code)
-        elif is_chosen and (is_last or code in (_EXIT_NO_SCRIPT, EXIT_UNFIT)):
+        elif is_chosen and (is_last or code in (EXIT_NO_SCRIPT, EXIT_UNFIT)):
             self._stop_with(code)
             if not self._is_single:
                 log.critical("process_unfit", "%s; all are stopped", ended)
@@ -273,12 +286,11 @@ class Supervisor:
 
     def _settle(self, slot: _Slot, file: IO[bytes], death: Death) -> None:
         try:
-            settler = self._start(file, has_input=False)
+            settler = Child(self._program, Settle(options=self._options, death=death), file, has_input=False)
         except OSError as error:
             _end_settling(file, death)
             log.error("settling_failed", "The runs of a dead worker go on when their leases end: %s", error)
         else:
-            settler.send(self._options_of(slot) | {"death": death})
             slot.settlers[settler] = death
 
     def _check_settler(self, slot: _Slot, settler: Child) -> None:
@@ -297,6 +309,8 @@ class Supervisor:
         _end_settling(settler.file, death)
         if code != EXIT_DRAINED or not settler.has_reported:
             message = "Not all runs of worker %s were settled; they go on when their leases end"
+            if not settler.has_reported:
+                message += f". The process for that has not started. {LOADED_BESIDE}"
             log.error("settling_failed", message, death.report.worker_id)
 
     def _make_room(self, slot: _Slot) -> None:
@@ -329,25 +343,32 @@ class Supervisor:
         if slot.child or slot.is_done or slot.settlers or time.monotonic() < slot.start_at:
             return
         try:
-            slot.child = self._start(open_shared_file(), has_input=self._is_single)
+            slot.child = Child(
+                self._program, self._work_of(slot), open_shared_file(), has_input=self._is_single
+            )
         except Exception as error:  # no process or no file can be had
             self._back_off(slot, f"A worker process cannot be started: {error}")
             if isinstance(error, FileNotFoundError):  # the release has been deleted
                 self._stop_with(EXIT_FORCED)
         else:
-            slot.child.send(self._options_of(slot))
+            slot.child.had_predecessor = bool(slot.predecessors)
 
-    def _options_of(self, slot: _Slot) -> dict[str, Any]:
+    def _work_of(self, slot: _Slot) -> Work:
         worker_id, suffix = self._options["worker_id"], "" if self._is_single else f"-{slot.number}"
-        return self._options | {
+        own = {
             "worker_id": worker_id and worker_id[: LONGEST_WORKER_ID - len(suffix)] + suffix,
             "max_tasks": self._tasks_left,
             "health_file": None,
             "metrics_port": None,
-            "number": slot.number,
-            "phase": slot.phase,
-            "supervisor_pid": os.getpid(),
         }
+        return Work(
+            options=self._options | own,
+            number=slot.number,
+            phase=slot.phase,
+            supervisor_pid=os.getpid(),
+            began_at=self._began_at,
+            folder=self._program.folder,
+        )
 
     def _back_off(self, slot: _Slot, reason: str) -> None:
         slot.failures += 1

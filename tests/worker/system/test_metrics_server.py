@@ -11,8 +11,8 @@ from django.utils import timezone
 from tenantfair import metrics
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.exposition import LocalCollector
-from tenantfair.worker.process.metrics_server import MetricsServer
-from tenantfair.worker.process.project_metrics import open_server
+from tenantfair.worker.system.metrics_server import MetricsServer
+from tenantfair.worker.system.project_metrics import open_server
 from tests.execution.test_execute import lease_on
 from tests.support.factories import policy_in_force, run_in
 from tests.support.monitoring.scrapes import samples, scrape

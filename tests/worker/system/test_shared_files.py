@@ -6,7 +6,7 @@ import tempfile
 import pytest
 
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.worker.process import shared_files
+from tenantfair.worker.system import shared_files
 
 
 @pytest.fixture(autouse=True)

@@ -12,8 +12,8 @@ import pytest
 
 from tenantfair.models import Run
 from tenantfair.worker.connections import WorkerConnections
-from tenantfair.worker.process.watchdog import Watchdog
-from tenantfair.worker.process.watchdog_process import cpu_time
+from tenantfair.worker.system.watchdog import Watchdog
+from tenantfair.worker.system.watchdog_process import cpu_time
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force
 from tests.support.worker_parts import until
 

@@ -10,9 +10,9 @@ from prometheus_client.core import GaugeMetricFamily
 
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.monitoring.prometheus import DomainCollector
-from tenantfair.worker.process import project_metrics
-from tenantfair.worker.process.metrics_server import Workers
-from tenantfair.worker.process.project_metrics import open_server
+from tenantfair.worker.system import project_metrics
+from tenantfair.worker.system.metrics_server import Workers
+from tenantfair.worker.system.project_metrics import open_server
 from tests.support.monitoring.scrapes import scrape
 
 STARTED = ("tenantfair_worker_events_total", "started")

@@ -23,10 +23,11 @@ from tenantfair.frameworks import Lifecycle
 from tenantfair.metrics.store import export
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
 from tenantfair.worker.config import logger
-from tenantfair.worker.process import project_metrics
-from tenantfair.worker.process.children import DUMP_SIGNAL, VARIABLE, Report
-from tenantfair.worker.process.commands import command_line, given_environment, is_debugged
-from tenantfair.worker.process.exit import STDERR, abort_if_frozen, call_later, exit_now, limit_exit
+from tenantfair.worker.supervision.children import DUMP_SIGNAL, Report, Role, Work
+from tenantfair.worker.system import project_metrics
+from tenantfair.worker.system.commands import command_line, given_environment, is_debugged
+from tenantfair.worker.system.exit import STDERR, abort_if_frozen, call_later, exit_now, limit_exit
+from tenantfair.worker.system.spawning import Program
 from tenantfair.worker.task_processes.launcher import Launcher
 
 _SWITCH_SECONDS: Final = 0.001
@@ -38,27 +39,21 @@ _OBJECTS_PER_ATTEMPT: Final = 50
 class WorkerProcess:
     """The process in which `tenantfair_worker` runs a worker: a supervisor's child, or else the caller's."""
 
-    def __init__(self) -> None:
-        descriptors = [*map(int, os.environ.pop(VARIABLE, "").split())]
-        self.is_supervised = bool(descriptors)
-        # What the supervisor has sent: the options, and how many signals it has received.
-        self.options: dict[str, Any] = {}
+    def __init__(self, role: Role | None = None, supervisor: Connection[Any, Any] | None = None) -> None:
+        self.role, self._link = role, supervisor
+        self.is_supervised = role is not None
+        # How many signals the supervisor has received.
         self.stops = 0
         self._worker: Worker | None = None
         self._environment = given_environment()
-        self._environment.pop(VARIABLE, None)
         self._sending = threading.Lock()
         self._overrides: dict[str, Any] = {}
-        if descriptors:
-            for each in descriptors:
-                os.set_inheritable(each, False)
-            link, self.file, self._metrics = descriptors
-            self._link: Connection[Any, Any] = Connection(link)
-            try:
-                self.options = self._link.recv()
-            except (EOFError, OSError):
-                raise SystemExit("The supervisor has ended before this worker could start.") from None
-            threading.Thread(target=self._serve, name="tenantfair-link", daemon=True).start()
+        if role is not None:
+            for descriptor in (role.tables, role.metrics):
+                os.set_inheritable(descriptor, False)
+            threading.Thread(
+                target=self._serve, args=[supervisor], name="tenantfair-link", daemon=True
+            ).start()
 
     @property
     def was_stopped(self) -> bool:
@@ -68,9 +63,9 @@ class WorkerProcess:
     @property
     def is_to_be_replaced(self) -> bool:
         """Whether the supervisor will start a successor, because this process is damaged or used up."""
-        if not self.is_supervised or (worker := self._worker) is None:
+        if self.role is None or (worker := self._worker) is None:
             return False
-        return worker.wants_successor and bool(self.options["processes"] or worker.tasks_left != 0)
+        return worker.wants_successor and bool(self.role.options["processes"] or worker.tasks_left != 0)
 
     @property
     def exit_deadline(self) -> float:
@@ -85,14 +80,12 @@ class WorkerProcess:
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
         if self.is_supervised and worker.config.event_loop:
             _collect_less_often(worker.config.concurrency)
-        if self.is_supervised:
-            is_first, phase = self.options["number"] == 1, self.options["phase"]
-            worker.lifecycle = Lifecycle(is_first, phase, lambda: self.is_to_be_replaced)
-            worker.tables = _report_of(worker).tables(self.file)
-            # A supervisor of 0.4.0 sends no folder.
-            folder, preload = self.options.get("folder"), self.options["preload"]
-            worker.isolate_with(Launcher(command_line(), self._environment, folder, preload=preload))
-            project_metrics.offer(socket.socket(fileno=self._metrics), worker.config.aliases)
+        if isinstance(role := self.role, Work):
+            worker.lifecycle = Lifecycle(role.number == 1, role.phase, lambda: self.is_to_be_replaced)
+            worker.tables = _report_of(worker).tables(role.tables)
+            program = Program(command_line(), self._environment, role.folder or os.getcwd())
+            worker.isolate_with(Launcher(program, preload=role.options["preload"]))
+            project_metrics.offer(socket.socket(fileno=role.metrics), worker.config.aliases)
             faulthandler.register(DUMP_SIGNAL, STDERR, chain=True)
         else:
             worker.on_drain = abort_if_frozen
@@ -104,13 +97,13 @@ class WorkerProcess:
         finally:
             if self.was_stopped:
                 faulthandler.cancel_dump_traceback_later()
-            if worker.postponed:
-                os.pwrite(self.file, pickle.dumps(worker.postponed), os.fstat(self.file).st_size)
+            if role and worker.postponed:
+                os.pwrite(role.tables, pickle.dumps(worker.postponed), os.fstat(role.tables).st_size)
             self.report()
 
     def report(self, **overrides: Any) -> None:
         """Send the worker's state to the supervisor, if there is one. `overrides` hold from now on."""
-        if self.is_supervised:
+        if self._link is not None:
             with self._sending, suppress(OSError):
                 self._overrides |= overrides
                 report = _report_of(self._worker) if self._worker else Report()
@@ -139,10 +132,10 @@ class WorkerProcess:
         if self._worker is not None:
             limit_exit(code, self.exit_deadline)
 
-    def _serve(self) -> None:
+    def _serve(self, supervisor: Connection[Any, Any]) -> None:
         with suppress(EOFError, OSError):  # the supervisor is gone
             while True:
-                match self._link.recv() if self._link.poll(_REPORT_SECONDS) else None:
+                match supervisor.recv() if supervisor.poll(_REPORT_SECONDS) else None:
                     case int(count):
                         self.stops = count
                         if self._worker:

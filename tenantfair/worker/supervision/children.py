@@ -1,8 +1,4 @@
-"""A supervisor's child: how it is started, what the two tell each other, and when it is killed.
-
-A child is a new interpreter. It leads a session of its own, so a terminal's signals reach it only through the
-supervisor, and whatever its tasks have started can be ended with it.
-"""
+"""A supervisor's child: its role, what the two tell each other, and when it is killed."""
 
 from __future__ import annotations
 
@@ -10,21 +6,21 @@ import math
 import os
 import signal
 import socket
-import subprocess
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
-from multiprocessing import Pipe
-from typing import IO, Any, Final, Literal
+from dataclasses import dataclass, field, replace
+from typing import IO, TYPE_CHECKING, Any, ClassVar, Final, Literal
 
 from tenantfair import process_table
-from tenantfair.worker.process.lease_table import ALIVE_AT, FROZEN_SECONDS, LOST_AT, LeaseTable
-from tenantfair.worker.process.watchdog_process import is_stopped
+from tenantfair.process_kinds import Kind
+from tenantfair.worker.system.lease_table import ALIVE_AT, FROZEN_SECONDS, LOST_AT, LeaseTable
+from tenantfair.worker.system.spawning import Program
+from tenantfair.worker.system.watchdog_process import is_stopped
 
-# Gives a child the descriptors of its connection, its lease tables and its socket for metrics. Metrics are
-# too large for the connection: the supervisor would hang if a child froze in the middle of a message.
-VARIABLE: Final = "TENANTFAIR_SUPERVISOR"
+if TYPE_CHECKING:  # the supervisor runs without Django
+    from tenantfair.frameworks import Phase
+
 # Makes a worker print the stacks of its threads and die, even while a task holds the GIL. Windows lacks it.
 DUMP_SIGNAL: Final = getattr(signal, "SIGVTALRM", signal.SIGTERM)
 CHECK_SECONDS: Final = 0.1
@@ -56,7 +52,7 @@ class Report:
     is_incomplete: bool = False
     is_finished: bool = False
     # The last phase of the command that the task frameworks were told.
-    phase: str | None = None
+    phase: Phase | None = None
 
     def tables(self, descriptor: int) -> dict[str, LeaseTable]:
         """Return the worker's lease tables in this file, by alias."""
@@ -72,31 +68,50 @@ class Death:
     report: Report
 
 
-class Child:
-    """One process. It is sent its options, and then counts of signals, "retire" and records to log."""
+@dataclass(frozen=True, kw_only=True)
+class Role:
+    """A child's first message. `Child` fills in the descriptors."""
 
-    def __init__(
-        self,
-        command: Sequence[str],
-        environment: Mapping[str, str],
-        folder: str | None,
-        file: IO[bytes],
-        *,
-        has_input: bool,
-    ) -> None:
+    kind: ClassVar[Kind]
+    # Those of `tenantfair_worker`.
+    options: dict[str, Any]
+    tables: int = -1
+    # A socket of its own: the supervisor would hang if a child froze in the middle of so large a message.
+    metrics: int = -1
+
+
+@dataclass(frozen=True, kw_only=True)
+class Work(Role):
+    """Be worker `number` of a command, and go on from the last `phase` of the one before."""
+
+    kind = "worker"
+    number: int
+    phase: Phase
+    supervisor_pid: int
+    began_at: float
+    folder: str | None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settle(Role):
+    """Settle the runs of a dead worker."""
+
+    kind = "settler"
+    death: Death
+
+
+class Child:
+    """One process. It is sent its role, and then counts of signals, "retire" and records to log."""
+
+    def __init__(self, program: Program, role: Role, file: IO[bytes], *, has_input: bool) -> None:
         self.file = file
-        self._connection, theirs = Pipe()
         self.metrics_socket, answering = socket.socketpair()
-        with theirs, answering:
-            passed = [each.fileno() for each in (theirs, file, answering)]
-            self.process = subprocess.Popen(  # noqa: S603 - this command again
-                command,
-                env={**environment, VARIABLE: " ".join(map(str, passed))},
-                cwd=folder,
-                stdin=None if has_input else subprocess.DEVNULL,
-                pass_fds=passed,
-                start_new_session=True,
-            )
+        with answering:
+            role = replace(role, tables=file.fileno(), metrics=answering.fileno())
+            passed = role.tables, role.metrics
+            self.process, self._connection = program.spawn(role.kind, role, passed, has_input=has_input)
+        # Whether it was started while an older worker was still there.
+        self.had_predecessor = False
         self.pid = self.process.pid
         self.started_at = time.monotonic()
         self.reported_at = -math.inf

@@ -14,9 +14,9 @@ from typing import Final, NoReturn, Self
 
 from django.utils import autoreload
 
-from tenantfair.worker.process.commands import command_line, given_environment, given_folder
-from tenantfair.worker.process.exit import call_later, exit_now, run_exit_hooks, seconds_left
-from tenantfair.worker.process.signals import StopRequests
+from tenantfair.worker.system.commands import command_line, given_environment, given_folder
+from tenantfair.worker.system.exit import call_later, exit_now, run_exit_hooks, seconds_left
+from tenantfair.worker.system.signals import StopRequests
 
 _POLL_SECONDS: Final = 1.0
 

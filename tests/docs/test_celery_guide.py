@@ -116,7 +116,7 @@ def test_a_data_migration_sends_a_task_or_names_the_dependency_and_the_log_survi
             AssertionError, match=r"migrate tenantfair` first.* depend on \('tenantfair', '00"
         ):
             project.manage("migrate")
-        for step in steps:
+        for step in [["migrate", "tenantfair"], *steps]:
             project.manage(*step)
 
         assert "shop.celery.where" in project.manage(*worker, "--batch").stderr

@@ -23,13 +23,12 @@ from tenantfair.contrib.celery import (
     checks,
     chords,  # noqa: F401 - it defines tasks
     ends,
-    internals,
     lifecycle,
     options,
     pruning,
 )
 from tenantfair.contrib.celery.messages import Message, latest_message
-from tenantfair.contrib.celery.tasks import loaded_app, task_named
+from tenantfair.contrib.celery.tasks import adopt_later_tasks, loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import RunContext
 from tenantfair.frameworks import Framework, Phase
@@ -70,7 +69,7 @@ class CeleryFramework(Framework):
         except ImportError as error:
             raise ConfigurationError(f"Celery's tasks cannot be imported: {error}") from error
         lifecycle.import_project()
-        internals.adopt_tasks(loaded_app())
+        adopt_later_tasks()
 
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Set a worker with threads up."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 from typing import Any
@@ -16,7 +16,7 @@ from tenantfair.db.internals import Use
 
 def used(app: Celery) -> Iterator[Use]:
     """Yield the private names that this package reads or overrides, for the system check."""
-    yield Use("celery._state", "_announce_app_finalized _get_active_apps")
+    yield Use("celery._state", "_get_active_apps _on_app_finalizers")
     yield Use("celery.Celery", "_fixups", lambda _: app)
     yield Use("celery.app.trace.TraceInfo", "_log_error")
     if fixups := [each for each in getattr(app, "_fixups", ()) if isinstance(each, DjangoFixup)]:
@@ -37,9 +37,9 @@ def other_apps(app: Celery) -> list[Celery]:
     return [each for each in list(_state._get_active_apps()) if each is not app]
 
 
-def adopt_tasks(app: Celery) -> None:
-    """Give `app` the tasks that other apps have defined since `finalize()`, which copies them only once."""
-    _state._announce_app_finalized(app)
+def task_adders() -> set[Callable[[Celery], object]]:
+    """Return the functions with which `finalize()` gives an app the tasks of all apps."""
+    return set(_state._on_app_finalizers)
 
 
 @contextmanager

@@ -6,20 +6,21 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
-from weakref import WeakSet
+from weakref import WeakKeyDictionary
 
 from celery import Celery
 
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, task_backends
-from tenantfair.contrib.celery.internals import without_django_fixup
+from tenantfair.contrib.celery.internals import task_adders, without_django_fixup
 from tenantfair.contrib.celery.messages import PREFIX
 from tenantfair.contrib.celery.options import get_app
 from tenantfair.core.task_options import MAX_RETRY_LIMIT
 from tenantfair.tenant_task import TenantTask
 
 _loading: Final = threading.RLock()
-_loaded: Final[WeakSet[Celery]] = WeakSet()
+# For each loaded app, the `task_adders()` that it has had.
+_loaded: Final[WeakKeyDictionary[Celery, set[Callable[[Celery], object]]]] = WeakKeyDictionary()
 
 
 def loaded_app() -> Celery:
@@ -29,8 +30,17 @@ def loaded_app() -> Celery:
         with _loading, without_django_fixup(app):
             app.loader.import_default_modules()
             app.finalize()
-            _loaded.add(app)
+            _loaded[app] = task_adders()
     return app
+
+
+def adopt_later_tasks() -> None:
+    """Give the app the tasks that other apps have defined since it was loaded. Celery copies them once."""
+    app = loaded_app()
+    with _loading:
+        for add in task_adders() - _loaded[app]:
+            add(app)
+            _loaded[app].add(add)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)

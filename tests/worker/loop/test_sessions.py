@@ -297,8 +297,8 @@ def test_synchronous_tasks_have_a_bound_of_their_own_and_leave_room_for_other_te
     with running(worker := Worker(event_loop=True)):
         until(lambda: len(worker._executor._turns.waiting) == 10, "all but two wait")
         quiet = runs.enqueue(query_and_block, args=["quiet"], tenant_id="globex")
-        assert end_of(quiet).status == "completed"
+        until(lambda: runs.get(quiet).state == "completed", "the other tenant is served")
         GATES["flood"].set()
-        assert {end_of(each).status for each in flood} == {"completed"}
+        until(lambda: {runs.get(each).state for each in flood} == {"completed"}, "the flood ends")
 
     assert max(tasks.SEEN) <= 3

@@ -47,12 +47,12 @@ class TenantFairConfig(AppConfig):
 
     def import_models(self) -> None:
         super().import_models()
-        from tenantfair.conf import is_set
+        from tenantfair.conf import early_hooks
 
         # Here, because an earlier app may send a task in its `ready()`.
         with suppress(ImportError, TypeError):  # the system checks report it
-            if is_set("CELERY"):
-                import_module("tenantfair.contrib.celery.aliases").register()
+            for hook in early_hooks():
+                hook.load()()
 
     def ready(self) -> None:
         from tenantfair import checks, compat, frameworks, metrics, policy, schema

@@ -211,6 +211,13 @@ def installed_frameworks() -> dict[str, EntryPoint]:
     return {entry.name: entry for entry in entry_points(group="tenantfair.frameworks")}
 
 
+def early_hooks() -> list[EntryPoint]:
+    """Return the functions that the enabled frameworks want called before any app is ready."""
+    if not set(getattr(django_settings, SETTING, {})) - _RULES.keys():
+        return []
+    return [hook for hook in entry_points(group="tenantfair.frameworks.early") if is_set(hook.name.upper())]
+
+
 def _framework_keys(raw: Mapping[Any, Any]) -> list[str]:
     """Return the keys of the frameworks. Entry points are slow to read, so only an unknown key does so."""
     return [name.upper() for name in installed_frameworks()] if raw.keys() - _RULES.keys() else []

@@ -3,7 +3,8 @@
 A package names a subclass of `Framework` in the entry point group `tenantfair.frameworks`. The entry point's
 name, in capitals, becomes a key of `TENANTFAIR`, and a project enables the framework by setting that key.
 Its runs have the task path `<entry point's name>:<task's name>`. It limits the size of their results and
-states itself.
+states itself. A function of the same name in the group `tenantfair.frameworks.early` is called before any app
+is ready, and must import no model.
 """
 
 from __future__ import annotations

@@ -34,6 +34,7 @@ SHORT_SLICE = (
     "long/processes/test_kept_sessions.py",
     "long/processes/test_smoke.py",
     "backend/test_backend.py",
+    "claim/test_eras.py",
     "claim/test_queue_limits.py",
     "db",
 )
@@ -44,6 +45,7 @@ SLICE = (
     "admin/test_every_page.py::test_a_models_pages_work_alone_on_a_site",
     "backend/test_task_classes.py",
     "claim/test_cap.py",
+    "claim/test_old_snapshot.py",
     "core/test_annotations.py",
     "core/test_task_options.py",
     "execution/test_custom_settings.py",
@@ -52,6 +54,7 @@ SLICE = (
     "execution/test_unresettable_sessions.py",
     "install/projects/test_django_tenants.py::test_the_backend_runs_each_task_in_the_schema_it_was_enqueued_in",
     "install/test_two_domains.py",
+    "long/processes/test_session_changes.py",
     "periodic/test_schedules.py",
     "runs/test_enqueuing.py",
     "telemetry/test_otel.py",

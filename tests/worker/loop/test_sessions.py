@@ -291,14 +291,15 @@ def test_synchronous_tasks_have_a_bound_of_their_own_and_leave_room_for_other_te
         "EVENT_LOOP_SYNC_CONNECTIONS": 4,
         "DEFAULT_MAX_ACTIVE_RUNS": 99,
     }
-    flood = [runs.enqueue(query_and_block, args=["flood"], tenant_id="acme") for _ in range(12)]
-    GATES["quiet"].set()
+    closed, opened = gate(), gate()
+    flood = [runs.enqueue(query_and_block, args=[closed], tenant_id="acme") for _ in range(12)]
+    GATES[opened].set()
 
     with running(worker := Worker(event_loop=True)):
         until(lambda: len(worker._executor._turns.waiting) == 10, "all but two wait")
-        quiet = runs.enqueue(query_and_block, args=["quiet"], tenant_id="globex")
+        quiet = runs.enqueue(query_and_block, args=[opened], tenant_id="globex")
         until(lambda: runs.get(quiet).state == "completed", "the other tenant is served")
-        GATES["flood"].set()
+        GATES[closed].set()
         until(lambda: {runs.get(each).state for each in flood} == {"completed"}, "the flood ends")
 
     assert max(tasks.SEEN) <= 3

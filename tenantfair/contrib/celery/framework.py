@@ -18,6 +18,7 @@ from tenantfair.compat import AnyTask, AnyTaskContext
 from tenantfair.contrib.celery import (
     aliases,
     attempts,
+    backend,  # noqa: F401 - imported now, because an upgrade may replace the file before its first use
     beat,
     cancels,
     checks,
@@ -26,6 +27,7 @@ from tenantfair.contrib.celery import (
     lifecycle,
     options,
     pruning,
+    transport,  # noqa: F401 - as the backend
 )
 from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.contrib.celery.tasks import adopt_later_tasks, loaded_app, task_named

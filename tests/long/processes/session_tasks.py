@@ -16,11 +16,11 @@ def tenant_of(name, args, kwargs):
 
 @task
 def look(idle_seconds=600):
-    store.IDLE_SECONDS = idle_seconds
     with connection.cursor() as cursor:
         cursor.execute("SELECT pg_backend_pid(), nullif(current_setting('app.tenant', true), '')")
         session, left = cursor.fetchone()
         cursor.execute("SET app.tenant = 'acme'")
+    store.IDLE_SECONDS = idle_seconds
     ledger.append({"event": "look", "session": session, "left": left})
 
 

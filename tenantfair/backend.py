@@ -66,20 +66,11 @@ from tenantfair.tenants import (
 __all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant", "task_options"]
 
 if TYPE_CHECKING:
-    from tenantfair.runs import RunView
     from tenantfair.runs.new import Enqueued, NewRun, RunDefaults
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
-_STATUS = {
-    "claimed": TaskResultStatus.RUNNING,
-    "completed": TaskResultStatus.SUCCESSFUL,
-    "failed": TaskResultStatus.FAILED,
-    "cancelled": TaskResultStatus.FAILED,
-    "poisoned": TaskResultStatus.FAILED,
-}
-_SUPERSEDED = "tenantfair.exceptions.RunSuperseded"
 # The django-tenants tenant that the connection had when the running task started.
 _schema_at_start: ContextVar[object] = ContextVar("tenantfair_schema_at_start", default=None)
 
@@ -161,7 +152,7 @@ class TenantFairBackend(BaseTaskBackend):
         If the task's unique key is taken, the result is that of the run which has it, and no signal is sent.
         """
         from tenantfair import runs
-        from tenantfair.execution import change
+        from tenantfair.execution.results import change, from_view
         from tenantfair.runs.new import NewRun
 
         self.validate_task(task)
@@ -183,7 +174,7 @@ class TenantFairBackend(BaseTaskBackend):
         if not is_new:
             with suppress(RunNotFound):  # the run may have finished and been pruned meanwhile
                 view = runs.get(run_id, using=self._checked.database)
-                return cast("TaskResult[P, R]", _result(task, view))
+                return cast("TaskResult[P, R]", from_view(task, view))
             return result
         signals.task_enqueued.send_robust(sender=type(self), task_result=result)
         return result
@@ -195,6 +186,7 @@ class TenantFairBackend(BaseTaskBackend):
         """
         from tenantfair import runs
         from tenantfair.execution import UnknownTask, resolve
+        from tenantfair.execution.results import from_view
 
         try:
             view = runs.get(result_id, using=self._checked.database)
@@ -204,7 +196,7 @@ class TenantFairBackend(BaseTaskBackend):
             task = resolve(view.task_path, view.backend)
         except UnknownTask as error:
             raise TaskResultMismatch(error.reason) from error
-        return _result(task, view)
+        return from_view(task, view)
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Return what is wrong with this backend's settings, without asking the database."""
@@ -321,28 +313,3 @@ class TenantFairBackend(BaseTaskBackend):
         except ValueError as error:
             # For example, bytes that are not UTF-8.
             raise InvalidPayload(f"the arguments are not JSON: {error}") from error
-
-
-def _result(task: AnyTask, view: RunView) -> AnyTaskResult:
-    from tenantfair.execution import change, task_errors
-
-    errors = task_errors(view.errors)
-    # Another run does the work, so this is no failure.
-    is_superseded = any(error.exception_class_path == _SUPERSEDED for error in errors)
-    result = TaskResult(
-        task=copy_task(task, queue_name=view.queue_name, priority=view.priority),
-        id=str(view.run_id),
-        status=_STATUS.get("completed" if is_superseded else view.state, TaskResultStatus.READY),
-        enqueued_at=view.enqueued_at,
-        started_at=view.started_at,
-        finished_at=view.finished_at or view.poisoned_at,
-        last_attempted_at=view.last_attempted_at,
-        args=view.args,
-        kwargs=view.kwargs,
-        backend=view.backend,
-        errors=[] if is_superseded else errors,
-        worker_ids=list(view.worker_ids),
-    )
-    if result.status == TaskResultStatus.SUCCESSFUL:
-        change(result, _return_value=view.result)
-    return result

@@ -44,6 +44,7 @@ class TaskKeywords(TypedDict, total=False):
     isolated: bool | None
     expires: Seconds | None
     debounce: Seconds | None
+    serial_key: Callable[..., UniqueKey | None] | None
 
 
 # In each pair of overloads, the first gives an `async def` task the type of its awaited result.

@@ -47,6 +47,7 @@ FUNCTIONS: Final = {
 TRIGGERS: Final = {
     "tenantfair_absorbed.tenantfair_debounce": "deferred",
     "tenantfair_partition.tenantfair_drop_pause_end": "",
+    "tenantfair_partition.tenantfair_hold_ended": "",
     "tenantfair_partition.tenantfair_partition_audit": "",
     "tenantfair_partition.tenantfair_partition_audit_insert": "",
     "tenantfair_partition.tenantfair_partition_changed": "",
@@ -67,6 +68,7 @@ TRIGGERS: Final = {
     "tenantfair_run.tenantfair_run_truncated": "",
     "tenantfair_run.tenantfair_run_updated": "",
     "tenantfair_run.tenantfair_run_updated_end": "",
+    "tenantfair_run.tenantfair_serial_run_changed": "",
     "tenantfair_schedule.tenantfair_ring_truncated": "",
     "tenantfair_schedule.tenantfair_schedule_guard_delete": "",
     "tenantfair_schedule.tenantfair_schedule_guard_insert": "",
@@ -78,7 +80,7 @@ TRIGGERS: Final = {
 _OTHER_COLUMNS: Final = {
     "tenantfair_pending": (
         *("xid", "opens", "scope_key", "delta", "gathers", "due_at", "place", "total"),
-        *("batch_id", "completed", "failed", "cancelled", "cancels", "adds_to"),
+        *("batch_id", "completed", "failed", "cancelled", "cancels", "adds_to", "serial_key"),
     ),
     "tenantfair_absorbed": ("id", "xid", "scope_key", "unique_key", "task_path", "run", "keyless_run"),
     "tenantfair_nudge": ("ring_position", "scope_key", "queue_name", "era"),
@@ -86,6 +88,7 @@ _OTHER_COLUMNS: Final = {
         *("ring_position", "scope_key", "due_at", "claimed_at", "is_limited"),
         *("recheck_since", "era"),
     ),
+    "tenantfair_handover": ("scope_key", "serial_key", "not_before", "run_id", "claim_token"),
     "tenantfair_era": ("newest", "open", "began", "carried"),
     "tenantfair_cursor": ("queues", "ring_position", "laps", "lap_end", "turn_used"),
     "tenantfair_roster": (
@@ -102,6 +105,7 @@ OTHERS: Final = (
     ("index", "tenantfair_alarm_due"),
     ("index", "tenantfair_alarm_recheck"),
     ("index", "tenantfair_alarm_ring"),
+    ("index", "tenantfair_handover_key"),
     ("index", "tenantfair_nudge_era"),
     ("index", "tenantfair_nudge_queue"),
     ("index", "tenantfair_nudge_ring"),

@@ -4,6 +4,7 @@
 |------------------|---------------------------------------------------|-------------------------------|
 | `claim_observed` | a claim call has ended, with any result           | the class of the engine       |
 | `cap_changed`    | a changed cap has been committed                  | `Policy` or `Partition`       |
+| `runs_cancelled` | runs have been cancelled or have expired          | `Run`                         |
 
 `claim_observed` carries aggregates only, never a tenant, scope, run, task path, cursor or token:
 
@@ -30,14 +31,17 @@
 | `version`   | the version that the change produced                                    |
 
 A receiver of `cap_changed` runs in the transaction's `on_commit`, so the change is already committed.
+
+`runs_cancelled` has `using`, up to 1,000 `run_ids`, and whether they have `expired`. It follows the commit.
 """
 
 from __future__ import annotations
 
 from django.dispatch import Signal
 
-__all__ = ["cap_changed", "claim_observed"]
+__all__ = ["cap_changed", "claim_observed", "runs_cancelled"]
 
 # Sent at every claim: the receivers of an engine are looked up once, not each time.
 claim_observed = Signal(use_caching=True)
 cap_changed = Signal()
+runs_cancelled = Signal()

@@ -56,6 +56,7 @@ class TenantTask(GenericTask[P, R]):
     isolated: bool | None = field(default=None, repr=False)
     expires: Seconds | None = field(default=None, repr=False)
     debounce: Seconds | None = field(default=None, repr=False)
+    serial_key: Callable[..., UniqueKey | None] | None = field(default=None, repr=False)
     # Set by `tenantfair.task`: `runs` refuses arguments that do not fit, even if the task has no options.
     checks_arguments: bool = field(default=False, repr=False)
     options: TaskOptions = field(init=False, repr=False)
@@ -72,6 +73,8 @@ class TenantTask(GenericTask[P, R]):
         object.__setattr__(self, "options", _validated(given))
         if self.options.debounce is not None and self.options.unique_key is None:
             raise InvalidTask("debounce needs unique_key, which says which enqueues share a call")
+        if self.options.serial_key is not None and self.options.unique_key is not None:
+            raise InvalidTask("a task with a serial_key cannot have a unique_key, which drops enqueues")
 
     def using(
         self,
@@ -85,8 +88,13 @@ class TenantTask(GenericTask[P, R]):
     ) -> Self:
         """Return a copy for `tenant`, or with other defaults. None leaves a value as it is.
 
-        `changes` are for the `using()` of a project's own task class.
+        `changes` are for the `using()` of a project's own task class. Otherwise `tenant_id`, as in the
+        functions of `runs`, is another name for `tenant`.
         """
+        if "tenant_id" in changes and not self._is_extension:
+            if tenant is not None:
+                raise InvalidTask("using() takes tenant or tenant_id, not both")
+            tenant = changes.pop("tenant_id")
         given = {"priority": priority, "queue_name": queue_name, "run_after": run_after, "backend": backend}
         changes |= {name: value for name, value in given.items() if value is not None}
         if isinstance(changes.get("run_after"), str):
@@ -153,6 +161,7 @@ def task_options(
     isolated: bool | None = None,
     expires: Seconds | None = None,
     debounce: Seconds | None = None,
+    serial_key: Callable[..., UniqueKey | None] | None = None,
 ) -> Callable[[T], T]:
     """Return a decorator that sets options on a task. It goes above `@task`.
 
@@ -165,6 +174,7 @@ def task_options(
     - `isolated`: whether each attempt runs alone in a process of its own.
     - `expires`: how long after its due time a run may still have its first start. Then it is cancelled.
     - `debounce`: how long a run with a unique key waits for more enqueues. A later one gives another call.
+    - `serial_key`: a function like `unique_key`. A tenant's runs with one key run one at a time, in order.
 
     Durations are seconds, timedeltas or text such as "5m". `InvalidTask` names an option that cannot work.
     """
@@ -177,6 +187,7 @@ def task_options(
         "isolated": isolated,
         "expires": expires,
         "debounce": debounce,
+        "serial_key": serial_key,
     }
     _validated(given)
 

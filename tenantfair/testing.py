@@ -25,26 +25,28 @@ from tenantfair.claim.claiming import validate_queues
 from tenantfair.claim.records import Lease
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, InvalidTask, Task, task_backends
 from tenantfair.core import payloads, values
+from tenantfair.core.task_options import signature_of
 from tenantfair.db import Database
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.db.transactions import kept_usable
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.execution import LeaseMonitor, execute
+from tenantfair.execution import LeaseMonitor, RunContext, execute, from_lease, in_memory
 from tenantfair.execution.isolation import SharedCaches
+from tenantfair.execution.poisoned import report_poisoned
 from tenantfair.immediate import ImmediateBackend
 from tenantfair.models import Run
 from tenantfair.moving import forwarding
 from tenantfair.policy import aside, pause_ends
-from tenantfair.runs import Abandoned, Failed, Outcome, Retry, RunView, Snoozed, upkeep
-from tenantfair.runs.log_facts import report_poisoned
-from tenantfair.runs.new import run_defaults
+from tenantfair.run_ids import new_run_id
+from tenantfair.runs import Abandoned, Failed, Outcome, Retry, RunView, Snoozed, Waiting, upkeep
+from tenantfair.runs.new import Columns, run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff, outcome_name
 from tenantfair.runs.reading import views
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 logger = logging.getLogger("tenantfair.execution")
 
-__all__ = ["RetriesExhausted", "assert_enqueued", "assert_not_enqueued", "drain", "enqueued"]
+__all__ = ["RetriesExhausted", "assert_enqueued", "assert_not_enqueued", "drain", "enqueued", "make_context"]
 
 _BATCH = 32
 _MOST_LISTED = 20
@@ -120,6 +122,7 @@ def enqueued(
     """Return the runs that match all that is given, finished ones too, by database and order of enqueue.
 
     A task from `using(tenant=)` gives the tenant too. Arguments are compared whole, as JSON stores them.
+    With a task, it does not matter which of them were passed by name.
     Under a backend that stores no runs, finding none proves nothing, and raises `ConfigurationError`.
     """
     if task is not None and not isinstance(task, Task):
@@ -135,10 +138,18 @@ def enqueued(
         matching = matching.filter(task_path=task.module_path)
     if (tenant := getattr(task, "tenant", None) if tenant_id is None else tenant_id) is not None:
         matching = matching.filter(scope_key="" if tenant is TENANTLESS else validate_tenant(tenant))
-    for name, value in (("args", args), ("kwargs", kwargs)):
-        if value is not None:
-            matching = matching.filter(**{name: json.loads(payloads.encode(value, what=name))})
-    found = _read(matching, using)
+    given = {"args": args, "kwargs": kwargs}
+    stored = {
+        name: json.loads(payloads.encode(value, what=name))
+        for name, value in given.items()
+        if value is not None
+    }
+    found = _read(matching.filter(**stored), using)
+    if task is not None and stored:
+        exact = {run.run_id for run in found}
+        found = [
+            run for run in _read(matching, using) if run.run_id in exact or _is_same_call(task, run, **stored)
+        ]
     if not found and not _is_stored(task):
         raise ConfigurationError(
             "the task backend stores no runs, so this test cannot see what was enqueued: use"
@@ -166,6 +177,61 @@ def assert_enqueued(task: AnyTask | None = None, *, count: int = 1, **filters: A
 def assert_not_enqueued(task: AnyTask | None = None, **filters: Any) -> None:
     """Assert that no run matches. The filters are those of `enqueued()`."""
     assert_enqueued(task, count=0, **filters)
+
+
+def make_context(
+    task: AnyTask,
+    *,
+    tenant_id: TenantKey | None = None,
+    state: Any = None,
+    signals: Sequence[Any] = (),
+    timed_out: bool = False,
+) -> RunContext:
+    """Return a context for `task.call(context, ...)`, which needs no database.
+
+    A checkpoint changes its `state`. `wait()`, `snooze()` and `yield_()` raise `AttemptEnded`.
+    """
+    if not isinstance(task, Task):
+        raise InvalidTask(f"expected a Task, not a {type(task).__name__}")
+    tenant = getattr(task, "tenant", None) if tenant_id is None else tenant_id
+    row = Columns(
+        run_id=new_run_id(),
+        tenant_id=None if tenant is None or tenant is TENANTLESS else validate_tenant(tenant),
+        task_path=task.module_path,
+        args="[]",
+        kwargs="{}",
+        queue_name=task.queue_name,
+        backend=task.backend,
+        retry_limit=0,
+        priority=task.priority,
+    )
+    lease = in_memory.first_lease(row)._replace(
+        state=payloads.normalize(state, what="state"),
+        signals=payloads.normalize(list(signals), what="signals"),
+        has_waited_out=timed_out,
+        worker_ids=["test"],
+    )
+    return RunContext(task_result=from_lease(task, lease), running=in_memory.attempt_at(lease))
+
+
+def _is_same_call(task: AnyTask, run: RunView, args: Any = None, kwargs: Any = None) -> bool:
+    """Return whether a run has these arguments, with more or fewer of them passed by name."""
+    parameters = signature_of(task.func).parameters.values()
+    names = [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD][
+        task.takes_context :
+    ]
+    if not (args or kwargs) or max(len(args or ()), len(run.args)) > len(names):
+        return False
+    wanted = dict(zip(names, args or (), strict=False)) | (kwargs or {})
+    by_position = dict(zip(names, run.args, strict=False))
+    # A filter that is left out allows any further arguments of its kind.
+    further = {} if None not in (args, kwargs) else by_position if args is None else run.kwargs
+    passed = {
+        name: value
+        for name, value in (by_position | run.kwargs).items()
+        if name in wanted or name not in further
+    }
+    return json.dumps(passed, sort_keys=True) == json.dumps(wanted, sort_keys=True)
 
 
 def _read(matching: QuerySet[Run], using: str | None) -> list[RunView]:
@@ -198,11 +264,14 @@ def _moment(now: datetime | timedelta | str | None, database: Database) -> datet
 
 def _count_delay_from_due_time(outcome: Outcome, database: Database) -> None:
     """Delay a run by as much as it started early. Otherwise it would be due again at once, for ever."""
-    if isinstance(outcome, (Retry, Abandoned)) or (isinstance(outcome, Snoozed) and outcome.until is None):
+    if isinstance(outcome, (Retry, Abandoned)) or (
+        isinstance(outcome, Snoozed | Waiting) and outcome.delay is not None
+    ):
         ahead = values.moment(outcome.lease.eligible_at, what="now") - database.now()
         if ahead > timedelta(0):
             due = Run.objects.using(database.alias).filter(run_id=outcome.lease.run_id, wake_at__isnull=False)
-            due.update(wake_at=F("wake_at") + ahead)
+            times = ("wake_at", "wait_until") if isinstance(outcome, Waiting) else ("wake_at",)
+            due.update(**{name: F(name) + ahead for name in times})
 
 
 def _backed_off(outcome: Outcome) -> Outcome:

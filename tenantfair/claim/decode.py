@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 # PostgreSQL's JSON text has no surrounding white space, so `json.loads` need not strip any.
 _read: Final = json.JSONDecoder().raw_decode
-_LEASE_COLUMNS: Final = [name for name in Lease._fields if name != "database"]
+_LEASE_COLUMNS: Final = [name for name in Lease._fields if name not in {"database", "progress"}]
 _POISONED_COLUMNS: Final = [field.name for field in fields(Poisoned)]
 _ORDER_COLUMNS: Final = ("visit_ordinal", "outcome_ordinal")
 # `args` comes first, because an unreadable later field clears it.
@@ -122,7 +122,7 @@ def _lease(columns: Sequence[Any]) -> Lease:
     Raw SQL can store JSON that Python cannot read, such as a number of 5,000 digits. The claim is already
     committed, so such a run gets arguments that fit no task. It then fails without affecting the batch.
     """
-    values = list(columns)
+    values = [*columns, None]
     values.insert(_DATABASE, None)
     for index in _JSON_INDEXES:
         text = values[index]

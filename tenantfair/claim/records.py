@@ -12,7 +12,7 @@ from uuid import UUID
 WorkClass = Literal["admitted_ready", "queued_ready", "expired"]
 Preference = Literal["ready", "expired"]
 
-_SECRET = frozenset({"claim_token", "args", "kwargs", "state", "signals", "errors"})
+_SECRET = frozenset({"claim_token", "args", "kwargs", "state", "signals", "errors", "progress"})
 
 
 class Lease(NamedTuple):
@@ -21,7 +21,7 @@ class Lease(NamedTuple):
     Every write under the lease must match `run_id` and `claim_token`, and a write of the saved state must
     also match `checkpoint_seq`. `attempt` counts the starts since the last outcome, including this one.
 
-    Each field but `database` is read from the column of that name in the engine's statement. It is a named
+    Each field but `database` and `progress` is read from the engine's column of that name. It is a named
     tuple because a claim creates one for each run, and a frozen dataclass takes ten times as long to create.
     """
 
@@ -57,12 +57,19 @@ class Lease(NamedTuple):
     # Whether the run's first claim came after its expiry. Then its task must not be called.
     is_late: bool = False
     batch_id: UUID | None = None
+    # None unless the run has a serial key.
+    key_held_since: datetime | None = None
+    # Whether the end of the run's last wait had come at this claim.
+    has_waited_out: bool = False
+    # The JSON text of the attempt's progress, which a checkpoint or an outcome is to store.
+    progress: str | None = None
 
     @property
     def waited(self) -> float:
-        """Seconds from when the run was due, or was enqueued if that is later, until this claim."""
+        """Seconds from when the run was due, enqueued and had its serial key, until this claim."""
+        since = max(self.eligible_at, self.key_held_since or self.enqueued_at)
         # Timestamps, because subtracting local times would count a change of the clocks.
-        return max(0.0, self.claimed_at.timestamp() - max(self.eligible_at, self.enqueued_at).timestamp())
+        return max(0.0, self.claimed_at.timestamp() - since.timestamp())
 
     def __repr__(self) -> str:
         """Omit the token and the payloads, which must not reach a log."""

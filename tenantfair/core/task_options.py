@@ -40,6 +40,7 @@ class TaskOptions:
     isolated: bool = False
     expires: float | None = None
     debounce: float | None = None
+    serial_key: Callable[..., UniqueKey | None] | None = None
 
     @classmethod
     def of(cls, **given: Any) -> TaskOptions:
@@ -134,6 +135,7 @@ _CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
     "retry_backoff": _retry_backoff,
     "timeout": lambda value: _positive_seconds(value, "timeout", "no time limit"),
     "unique_key": lambda value: _function(value, "unique_key"),
+    "serial_key": lambda value: _function(value, "serial_key"),
     "isolated": _isolated,
     "expires": validate_expires,
     "debounce": lambda value: _seconds(value, "debounce"),

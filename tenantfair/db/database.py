@@ -42,6 +42,12 @@ class Database:
         return connections[self.alias]
 
     @property
+    def in_test_case(self) -> bool:
+        """Whether the innermost atomic block is that of Django's `TestCase`, which never commits."""
+        blocks = self.connection.atomic_blocks
+        return bool(blocks and getattr(blocks[-1], "_from_testcase", False))
+
+    @property
     def in_transaction(self) -> bool:
         """Whether this thread has a transaction open."""
         return not self.connection.get_autocommit()

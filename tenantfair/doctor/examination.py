@@ -108,6 +108,7 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
             observations += _observed("old_snapshot", _old_snapshots(database, params["snapshot_after"]))
             observations += _observed("identity_behind", list(map(str, identities_behind(database))))
             observations += _observed("batch_miscounted", list(map(str, batches.miscounts(database))))
+            observations += _observed("serial_key_broken", _broken_keys(database))
             if UNCLAIMABLE.isdisjoint(kind for kind, _, _ in observations):
                 params |= _from_workers(database)
                 for name in ("doctor_debt", "doctor_progress"):
@@ -121,6 +122,14 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
     observations += _unknown_tasks(tasks)
     observations += _misplaced_tenants(tenants, database.alias)
     return _report(database, taken_at, observations)
+
+
+def _broken_keys(database: Database) -> list[str]:
+    """Name each broken key by a run, because the key itself is made from arguments."""
+    return [
+        f"the key of run {run_id} of {scope_label(scope_key)} has {holders} holders"
+        for scope_key, _, run_id, holders in database.rows("doctor_keys")
+    ]
 
 
 def _old_snapshots(database: Database, seconds: float) -> list[str]:

@@ -48,6 +48,12 @@ KINDS: Final = {
             f"{_FIX} It starts a stage that is due; a missing row comes back cancelled.",
         ),
         Kind(
+            "serial_key_broken",
+            Severity.GRAVE,
+            "A serial key has no holder or several, so its runs never start or may overlap.",
+            _FIX,
+        ),
+        Kind(
             "schema",
             Severity.GRAVE,
             "Something that this version needs in the schema is missing, disabled or not validated.",

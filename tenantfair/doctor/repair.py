@@ -18,6 +18,7 @@ from tenantfair.doctor.examination import changed_functions, examine
 from tenantfair.doctor.identities import identities_behind
 from tenantfair.doctor.kinds import MISFITS, UNCLAIMABLE
 from tenantfair.exceptions import SchemaMismatch, TenantFairError
+from tenantfair.runs import serial_keys
 from tenantfair.sql import manifest
 
 LOCK_TIMEOUT_MS: Final = 5_000
@@ -30,6 +31,7 @@ _MESSAGES: Final = {
     "partition_added": "partition of {name!r}: added",
     "position_added": "ring position {after} of {name!r}: added",
     "batch_recounted": "batch {name}: recounted, with {after} unfinished members",
+    "key_passed": "a serial key of {name!r}: had {before} holders, goes to one run",
     "notes_dropped": "{before} left-over notes for {name!r}: deleted",
     "woken": "{name!r} was parked with work that can start: woken",
     "reinstalled": "{name}: put right",
@@ -156,10 +158,14 @@ class _Repair:
         self._change("position_added", "doctor_add_positions")
         drifted = self._database.rows("doctor_drifted")
         with_batches = sorted({batch.scope_key for batch in batches.miscounts(self._database)})
-        self._recount([*(scope for scope, _ in drifted), *with_batches])
+        keys = self._database.rows("doctor_keys")
+        self._recount([*(row[0] for row in (*drifted, *keys)), *with_batches])
         self._replace_orphans([scope for scope, is_orphan in drifted if is_orphan])
         self._recount_batches(with_batches)
         self._change("notes_dropped", "doctor_drop_notes")
+        for scope, key, _, holders in keys:
+            serial_keys.note(self._database, scope, [key])
+            self._changes.append(Change(what="key_passed", name=scope, before=holders, after=1))
         # A write that bypassed the counts bypassed the wake-up too, also for runs that are not due yet.
         self._nudge([change.name for change in self._changes if change.what not in _UNSCOPED_CHANGES])
         if can_claim:

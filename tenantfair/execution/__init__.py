@@ -6,13 +6,11 @@ from tenantfair.execution.context import (
     AttemptEnded,
     LeaseMonitor,
     RunContext,
-    change,
-    from_lease,
-    task_errors,
 )
 from tenantfair.execution.control import TaskInterrupted
 from tenantfair.execution.execute import execute
 from tenantfair.execution.resolve import UnknownTask, resolve
+from tenantfair.execution.results import change, from_lease, task_errors
 
 __all__ = [
     "AttemptEnded",

@@ -1,4 +1,4 @@
-"""What a running task sees of its run: the context of `takes_context`, and the framework's `TaskResult`.
+"""What a running task sees of its run: the context of `takes_context`.
 
 `snooze()`, `wait()` and `yield_()` raise a `BaseException`, so a task's own `except Exception` does not catch
 it. It rolls back a `transaction.atomic()` block like any exception, so call them outside one.
@@ -26,13 +26,8 @@ from psycopg.errors import TooManyConnections
 from tenantfair import metrics, runs
 from tenantfair.claim.records import Lease
 from tenantfair.compat import (
-    AnyTask,
     AnyTaskContext,
     AnyTaskResult,
-    TaskError,
-    TaskResult,
-    TaskResultStatus,
-    copy_task,
 )
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads, values
@@ -83,6 +78,8 @@ class Attempt:
         # The exceptions with which the task has ended.
         self.raised: list[BaseException] = []
         self.taken = 0
+        self._first_checkpoint = lease.checkpoint_seq
+        self._asks_to_yield = False
         self._lease = self._committed = lease
         # The connection of the last checkpoint. It is kept because a coroutine's thread has another one.
         self._saved_on: BaseDatabaseWrapper | None = None
@@ -113,6 +110,22 @@ class Attempt:
             self._read_checkpoint()
         return self._lease
 
+    @property
+    def has_new_checkpoint(self) -> bool:
+        """Whether this attempt has saved a checkpoint that was not rolled back."""
+        return self.lease.checkpoint_seq > self._first_checkpoint
+
+    def should_yield(self) -> bool:
+        """Return whether the task should end its attempt."""
+        monitor, self._asks_to_yield = self.monitor, True
+        self._allow_time_to_yield()
+        return monitor.control.tell_time_is_up() or monitor.draining.is_set() or monitor.lost.is_set()
+
+    def _allow_time_to_yield(self) -> None:
+        """Let a task that saves checkpoints and asks whether to yield finish its step after the limit."""
+        if self._asks_to_yield and self._lease.checkpoint_seq > self._first_checkpoint:
+            self.monitor.control.grant_grace(get_settings().stop_grace)
+
     def save(self, state: Any) -> None:
         """Store `state` and continue with the updated lease."""
         stored = payloads.normalize(state, what="state")
@@ -123,6 +136,7 @@ class Attempt:
             metrics.increment("tenantfair_fences_lost_total", operation="checkpoint")
             raise
         self._lease = self.lease._replace(state=stored, checkpoint_seq=sequence)
+        self._allow_time_to_yield()
         self._saved_on = connections[self.using]
         if self._saved_on.in_atomic_block:
             self._unsettled[sequence] = self._lease
@@ -136,7 +150,7 @@ class Attempt:
     def _checkpoint(self, stored: Any) -> int:
         """Save a checkpoint. If earlier ones were rolled back, continue from the last one that is stored."""
         try:
-            return runs.checkpoint(self.lease, stored, using=self.using)
+            return runs.checkpoint(self.monitor.meter.added_to(self.lease), stored, using=self.using)
         except StaleClaim:
             known = {self._committed.checkpoint_seq: self._committed, **self._unsettled}
             saved = known.get(saved_checkpoint(self._committed, using=self.using))
@@ -221,6 +235,12 @@ class RunContext(AnyTaskContext):
         self.running.taken = len(pending)
         return list(pending)
 
+    @property
+    def timed_out(self) -> bool:
+        """Whether the last `wait()` had reached its end without a signal when this attempt began."""
+        lease = self.running.lease
+        return lease.has_waited_out and not lease.signals
+
     def checkpoint(self, state: Any) -> None:
         """Save `state` for later attempts, and extend the lease.
 
@@ -251,8 +271,7 @@ class RunContext(AnyTaskContext):
 
     def should_yield(self) -> bool:
         """Return True once the worker is stopping, the run is lost or its time is up. Makes no query."""
-        monitor = self.running.monitor
-        return monitor.draining.is_set() or monitor.lost.is_set() or monitor.control.is_overdue
+        return self.running.should_yield()
 
     def snooze(
         self, *, until: datetime | None = None, delay: timedelta | str | None = None, state: Any = UNSET
@@ -268,9 +287,19 @@ class RunContext(AnyTaskContext):
             )
         )
 
-    def wait(self, *, state: Any = UNSET) -> NoReturn:
-        """End the attempt; the run starts again once it is sent a signal."""
-        raise AttemptEnded(runs.Waiting(self.running.lease, state=_state(state), consumed=self.running.taken))
+    def wait(
+        self,
+        *,
+        timeout: float | timedelta | str | None = None,
+        until: datetime | None = None,
+        state: Any = UNSET,
+    ) -> NoReturn:
+        """End the attempt; the run starts again once it is sent a signal, after `timeout` or at `until`.
+
+        Raises `InvalidRun`, and the attempt continues, for an invalid time or for two.
+        """
+        delay = None if timeout is None else timedelta(seconds=values.seconds(timeout, what="timeout"))
+        raise AttemptEnded(runs.Waiting(self.running.lease, _state(state), self.running.taken, until, delay))
 
     def yield_(self, *, state: Any = UNSET) -> NoReturn:
         """End the attempt and free the thread; the run keeps its slot and is due at once."""
@@ -279,38 +308,3 @@ class RunContext(AnyTaskContext):
 
 def _state(value: Any) -> Any:
     return value if value is UNSET else payloads.normalize(value, what="state")
-
-
-def from_lease(task: AnyTask, lease: Lease) -> AnyTaskResult:
-    """Return the RUNNING result of a leased run, made from the lease alone."""
-    if (task.queue_name, task.priority) != (lease.queue_name, lease.priority):
-        task = copy_task(task, queue_name=lease.queue_name, priority=lease.priority)
-    return TaskResult(
-        task=task,
-        id=str(lease.run_id),
-        status=TaskResultStatus.RUNNING,
-        enqueued_at=lease.enqueued_at,
-        started_at=lease.started_at,
-        finished_at=None,
-        last_attempted_at=lease.claimed_at,
-        args=lease.args,
-        kwargs=lease.kwargs,
-        backend=lease.backend,
-        errors=task_errors(lease.errors),
-        worker_ids=list(lease.worker_ids),
-    )
-
-
-def task_errors(records: list[Any]) -> list[TaskError]:
-    """Return stored error records as the framework's objects, and skip malformed ones."""
-    return [
-        TaskError(exception_class_path=record["exception_class_path"], traceback=record["traceback"])
-        for record in records
-        if isinstance(record, dict) and {"exception_class_path", "traceback"} <= record.keys()
-    ]
-
-
-def change(result: AnyTaskResult, **values: Any) -> None:
-    """Set fields of a frozen result, as Django's own backends do."""
-    for name, value in values.items():
-        object.__setattr__(result, name, value)

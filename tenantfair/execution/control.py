@@ -30,10 +30,12 @@ class CallControl:
 
     __slots__ = (
         "_cancel",
+        "_grace",
         "_is_awaited",
         "_is_coroutine",
         "_is_interrupted",
         "_lock",
+        "_was_told",
         "_was_warned",
         "deadline",
         "delay",
@@ -76,6 +78,8 @@ class CallControl:
         self.is_cut_off = False
         # The error record of a final failure, once the task's thread has begun to report it.
         self.reported_failure: dict[str, str] | None = None
+        # By how much the deadline lies after the time limit, and whether the task knows that this has passed.
+        self._grace, self._was_told = 0.0, False
         self._lock = threading.Lock()
         self._is_awaited = self._is_coroutine = self._is_interrupted = self._was_warned = False
         self._cancel: Callable[[], object] | None = None
@@ -98,6 +102,23 @@ class CallControl:
         finally:
             with self._lock:
                 self.soft_deadline = math.inf
+
+    def grant_grace(self, seconds: float) -> None:
+        """Have the task stopped only `seconds` after its time limit. Later calls change nothing."""
+        if not self._grace and self.now() < self.deadline < math.inf:
+            with self._lock:
+                if self.is_calling and not self._grace:
+                    self._set_deadline(self.deadline + seconds)
+                    self._grace = seconds
+
+    def tell_time_is_up(self) -> bool:
+        """Return whether the limit has passed. A task that then returns may have left its work half done."""
+        self._was_told = self._is_past_limit
+        return self._was_told
+
+    @property
+    def _is_past_limit(self) -> bool:
+        return self.timeout is not None and self.now() >= self.deadline - self._grace
 
     def lift_limit(self) -> None:
         """Remove the time limit from within the call, even if it has passed."""
@@ -147,7 +168,7 @@ class CallControl:
         try:
             value = self._interruptible(function)
         except BaseException as error:
-            if self.is_overdue:
+            if self._is_past_limit:
                 raise timeout_error(self.timeout) from error
             if self.is_cut_off:
                 raise TaskInterrupted from error
@@ -157,7 +178,7 @@ class CallControl:
                 locks.release_logging_locks()
             if self.on_deadline is not None:
                 self.on_deadline(0.0)
-        if self.is_overdue:
+        if self.is_overdue or self._was_told:
             raise timeout_error(self.timeout)
         if self.is_cut_off:
             # Its queries and processes were stopped, so it may have returned with its work half done.
@@ -223,7 +244,7 @@ class CallControl:
 
     @property
     def is_overdue(self) -> bool:
-        """Whether the time limit has passed."""
+        """Whether the time limit and any grace have passed."""
         return self.timeout is not None and self.now() >= self.deadline
 
     def ask(self) -> None:

@@ -28,25 +28,24 @@ from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, tas
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
+from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution import refusals
 from tenantfair.execution.context import (
     Attempt,
     AttemptEnded,
     LeaseMonitor,
     RunContext,
-    change,
-    from_lease,
-    task_errors,
 )
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.leftovers import processes
 from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
+from tenantfair.execution.results import change, from_lease, task_errors
 from tenantfair.execution.sessions import task as sessions
 from tenantfair.execution.sessions import turns
 from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.execution.tracing import traced
-from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry
+from tenantfair.runs import UNSET, Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Yielded
 from tenantfair.runs.log_facts import about, end_facts, end_line
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
@@ -77,7 +76,7 @@ def execute(
     - Stored arguments that are not a list and a mapping: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
     - It raises `DoNotRetry`, or an exception that its `retry_on` does not name: `Failed`.
-    - It ends after its time limit, in whatever way: as if it had raised `TaskTimeout`.
+    - It ends after its time limit: as if it had raised `TaskTimeout`, unless it yields with a new checkpoint.
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, because a second attempt would end the same.
     - The lease is known to be lost before it begins: `Released`, without a call.
@@ -199,7 +198,7 @@ class Steps:
 
     def _outcome(self, end: BaseException) -> Outcome:
         if isinstance(end, StopIteration) and isinstance(end.value, Outcome):
-            return end.value
+            return self._attempt.monitor.meter.ending(end.value)
         # The last resort: no run may crash its worker.
         lease = self._attempt.lease
         report_failure(
@@ -300,7 +299,7 @@ class _Execution:
         """
         process, callers_error = os.getpid(), sys.exception()
         try:
-            return result()
+            return self._allowing_yield(result)
         finally:
             error = sys.exception()
             if os.getpid() != process:
@@ -309,6 +308,18 @@ class _Execution:
             if has_failed and error is not None:
                 processes.kill_timed_out(self.attempt.monitor.control, error)
             transactions.end(has_failed=has_failed)
+
+    def _allowing_yield(self, result: Callable[[], Any]) -> Any:
+        """Return `result()`. A yield after the time limit is no timeout if the task has made progress."""
+        try:
+            return result()
+        except TaskTimeout as error:
+            ended = _ended_by(error.__cause__)
+            if not (ended and isinstance(ended.outcome, Yielded)):
+                raise
+            if ended.outcome.state is UNSET and not self.attempt.has_new_checkpoint:
+                raise
+            raise AttemptEnded(ended.outcome) from error
 
     def _was_stopped_as_lost(self) -> bool:
         return self.attempt.monitor.control.is_asked and self.attempt.monitor.lost.is_set()

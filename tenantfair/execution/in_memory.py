@@ -20,11 +20,12 @@ from tenantfair.compat import AnyTaskResult, TaskResultStatus
 from tenantfair.core import payloads
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.db.transactions import kept_usable
-from tenantfair.execution.context import Attempt, LeaseMonitor, change, task_errors
+from tenantfair.execution.context import Attempt, LeaseMonitor
 from tenantfair.execution.execute import Steps
 from tenantfair.execution.isolation import SharedCaches
+from tenantfair.execution.results import change, task_errors
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Outcome, Retry, Snoozed, Waiting, Yielded
-from tenantfair.runs.new import Enqueued, NewRun, Preparation
+from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.runs.outcomes import outcome_name
 
 _WORKER_ID: Final = "immediate"
@@ -41,6 +42,7 @@ class _Run:
 
     lease: Lease
     result: Any = None
+    serial_key: str | None = None
 
 
 class _Attempt(Attempt):
@@ -53,7 +55,8 @@ class _Attempt(Attempt):
         self._run = run
 
     def save(self, state: Any) -> None:
-        self._run.lease = self._run.lease._replace(state=payloads.normalize(state, what="state"))
+        lease, stored = self._run.lease, payloads.normalize(state, what="state")
+        self._run.lease = lease._replace(state=stored, checkpoint_seq=lease.checkpoint_seq + 1)
         self._lease = deepcopy(self._run.lease)
 
 
@@ -65,8 +68,22 @@ _following: Final[ContextVar[deque[_Run] | None]] = ContextVar("tenantfair_follo
 
 def create(new: NewRun) -> Enqueued:
     """Validate a run as any enqueue does, and keep it."""
-    row, now = Preparation().columns(new), timezone.now()
-    lease = Lease(
+    row = Preparation().columns(new)
+    run = _runs[str(row.run_id)] = _Run(first_lease(row), serial_key=row.serial_key)
+    if len(_runs) > _MOST_RUNS:
+        _runs.pop(next(iter(_runs)), None)
+    return Enqueued(row.run_id, run.lease.enqueued_at, is_new=True)
+
+
+def attempt_at(lease: Lease) -> Attempt:
+    """Return an attempt that no run keeps."""
+    return _Attempt(_Run(lease))
+
+
+def first_lease(row: Columns) -> Lease:
+    """Return the lease that a claim would grant for a new run."""
+    now = timezone.now()
+    return Lease(
         **{name: getattr(row, name) for name in Lease._fields if name in row._fields}
         | {"args": json.loads(row.args), "kwargs": json.loads(row.kwargs)},
         claim_token=uuid4(),
@@ -84,10 +101,6 @@ def create(new: NewRun) -> Enqueued:
         work_class="queued_ready",
         eligible_at=now,
     )
-    _runs[str(row.run_id)] = _Run(lease)
-    if len(_runs) > _MOST_RUNS:
-        _runs.pop(next(iter(_runs)), None)
-    return Enqueued(row.run_id, now, is_new=True)
 
 
 def result_of(run_id: str) -> AnyTaskResult | None:
@@ -106,7 +119,8 @@ def start(result: AnyTaskResult) -> None:
     for _ in range(_MOST_ATTEMPTS):
         run = due.popleft()
         if _store(run, _execute(run, due)):
-            due.append(run)
+            # No later run of its key may overtake it.
+            due.insert(0 if run.serial_key else len(due), run)
         if not due:
             return
     raise RuntimeError(f"{_MOST_ATTEMPTS} attempts have run, and {due[0].lease.task_path} is still due")
@@ -138,6 +152,10 @@ def _store(run: _Run, outcome: Outcome) -> bool:
             lease, name = lease._replace(errors=[*lease.errors, error]), "failed"
         case Snoozed() | Waiting() | Yielded() if outcome.state is not UNSET:
             lease = lease._replace(state=outcome.state)
+    if isinstance(outcome, Snoozed | Waiting):
+        # No signal can come, and delays are skipped.
+        is_timed = isinstance(outcome, Waiting) and (outcome.until or outcome.delay) is not None
+        lease = lease._replace(has_waited_out=is_timed)
     run.lease = lease = lease._replace(errors=lease.errors[-_ERRORS_KEPT:])
     if name == "failed":
         change(result, status=TaskResultStatus.FAILED)
@@ -149,4 +167,4 @@ def _store(run: _Run, outcome: Outcome) -> bool:
         errors=task_errors(lease.errors),
         worker_ids=lease.worker_ids,
     )
-    return not result.is_finished and name != "waiting"
+    return not result.is_finished and (name != "waiting" or lease.has_waited_out)

@@ -19,9 +19,9 @@ from tenantfair.claim import Poisoned
 from tenantfair.databases import on_each
 from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import DatabasesUnavailable
+from tenantfair.execution.poisoned import report_poisoned
 from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, oldest, validate_selection
 from tenantfair.policy import DefaultPolicy, get_default
-from tenantfair.runs.log_facts import report_poisoned
 from tenantfair.runs.sparing import spare_leases
 
 logger = logging.getLogger("tenantfair.leases")

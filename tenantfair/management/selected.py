@@ -59,7 +59,7 @@ def describe(census: Census, filters: Mapping[str, Any]) -> list[str]:
         names = _listed([f"{task} ({number:,})" for task, number in tasks.most_common()])
         lines.append(f"Selected {counted(words.total())}: {states}. Tasks: {names}.")
     if "waiting" in _given(filters["state"]):
-        lines.append('"waiting" selects only runs that wait for a signal. Runs that wait to start are "due".')
+        lines.append('"waiting" selects only runs that wait for a signal or a key. The others are "due".')
     return lines
 
 
@@ -68,7 +68,7 @@ def _given(state: Iterable[str] | str | None) -> list[str]:
 
 
 def _spelled(word: str) -> str:
-    return "waiting for a signal" if word == "waiting" else word
+    return "waiting for a signal or a key" if word == "waiting" else word
 
 
 def _listed(names: list[str]) -> str:

@@ -76,6 +76,10 @@ class Run(models.Model):
     expires_at = models.DateTimeField(_("expires at"), null=True)
     # The due time of a run that the pause of its task has set aside (decision 0052).
     paused_due_at = models.DateTimeField(null=True)
+    # An unfinished run that has a serial key and does not hold it is `waiting` (decision 0053).
+    key_held_since = models.DateTimeField(_("got its key at"), null=True)
+    # The end of its last wait. A signal wakes the run while this is also its due time.
+    wait_until = models.DateTimeField(null=True)
     # The failures that it had when it last yielded, snoozed or waited. Any more have come in a row.
     past_failures = models.IntegerField(null=True)
     # There is no foreign key, which would lock the batch's row. A run with a stage is a counted member.
@@ -98,6 +102,7 @@ class Run(models.Model):
     poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - NULL unless poisoned
     unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
     debounce_key = models.TextField(_("debounce key"), null=True, db_collation="C")  # noqa: DJ001 - as above
+    serial_key = models.TextField(_("serial key"), null=True, db_collation="C")  # noqa: DJ001 - as above
     # The W3C trace context of the enqueue; see `tenantfair.telemetry.otel`.
     trace_context = models.TextField(_("trace context"), null=True)  # noqa: DJ001 - NULL takes no space
     # Set while a move hands the run over. The target may have it already, so this copy must not change.
@@ -107,6 +112,8 @@ class Run(models.Model):
     kwargs = models.JSONField(_("keyword arguments"), default=dict, db_default=Value({}, models.JSONField()))
     state = models.JSONField(_("saved state"), null=True)
     result = models.JSONField(_("result"), null=True)
+    # The task's progress at its last checkpoint or outcome.
+    last_progress = models.JSONField(null=True)
     pending_signals = models.JSONField(
         _("pending signals"), default=list, db_default=Value([], models.JSONField())
     )
@@ -270,10 +277,30 @@ class Run(models.Model):
                 condition=Q(debounce_key__isnull=False, finished_at__isnull=True),
             ),
             models.Index(name="tenantfair_run_repeating", fields=["scope_key", "id"], condition=IS_REPEATING),
+            # Its first entry for a key is the holder, or else the next run.
+            models.Index(
+                name="tenantfair_run_serial",
+                fields=["scope_key", "serial_key", "key_held_since", "enqueued_at", "id"],
+                condition=Q(serial_key__isnull=False, finished_at__isnull=True),
+            ),
         ]
 
     def __str__(self) -> str:
         return str(self.run_id)
+
+    @property
+    def awaits_key(self) -> bool:
+        """Whether it waits behind another run with its serial key."""
+        return (
+            self.status == self.Status.WAITING and self.serial_key is not None and self.key_held_since is None
+        )
+
+    @property
+    def awaits_signal(self) -> bool:
+        """Whether its task has begun a wait, with or without an end, and no signal has come."""
+        if self.status == self.Status.WAITING:
+            return not self.awaits_key
+        return self.wake_at is not None and self.wake_at == self.wait_until
 
 
 def expired_before() -> Func:

@@ -20,7 +20,7 @@ from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import batches, holds, rows, transfer
 from tenantfair.moving.route import Route, listed
-from tenantfair.runs import follow_ups
+from tenantfair.runs import follow_ups, serial_keys
 from tenantfair.runs.sparing import spare_leases
 from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED
 from tenantfair.tenants import TenantKey, validate_tenant
@@ -101,8 +101,7 @@ def _check_databases(route: Route) -> None:
 
 def _is_in_transaction(database: Database) -> bool:
     """Return whether a transaction is open. Like Django's durable blocks, it ignores a `TestCase`'s."""
-    blocks = database.connection.atomic_blocks
-    return database.in_transaction and not (blocks and getattr(blocks[-1], "_from_testcase", False))
+    return database.in_transaction and not database.in_test_case
 
 
 def _is_unstarted(alias: str) -> bool:
@@ -215,7 +214,10 @@ class _Move:
             self._report(**{name: getattr(self.result, name) + n for name, n in counts._asdict().items()})
 
     def _count_running(self) -> int:
-        return self.route.claimed().exclude(self.route.may_leave()).count()
+        route = self.route
+        leased = route.claimed().exclude(route.may_leave()).count()
+        # Read second, so that a run which is cancelled meanwhile is not missed.
+        return leased + len(serial_keys.cancelled_holders(route.source_database, route.tenant))
 
     def _referring_tables(self) -> list[str]:
         """Return the referring table of each row or batch that a foreign key keeps on the source."""

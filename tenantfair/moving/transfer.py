@@ -4,7 +4,8 @@ A shipment takes three commits. The source freezes its runs and notes the shipme
 target inserts them, together with a receipt. The source deletes them. A tenant has one open shipment at a
 time. It is stored under the key "batch", which workers of 0.2.0 read and write too.
 
-The runs of batches have shipments of their own, which list them as "members" instead of "runs".
+The runs of batches have shipments of their own, which list them as "members" instead of "runs". A shipment
+with serial keys has no "periodic_tasks". So versions that would lose a batch or a key cannot deliver either.
 """
 
 from __future__ import annotations
@@ -130,7 +131,9 @@ def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], m
         tasks = route.periodic_tasks().filter(pk__in=[pk for pk in locked if pk not in kept_tasks])
         if exported := rows.export(tasks):
             rows.delete_silently(tasks)
-        if leaving or exported:
+        if any(_runs(route, leaving).values_list("serial_key", flat=True)):
+            route.store(source, batch={"id": uuid4().hex, "runs": leaving, "has_keys": True})
+        elif leaving or exported:
             route.store(source, batch={"id": uuid4().hex, "runs": leaving, "periodic_tasks": exported})
     return len(kept_runs) + len(kept_tasks)
 
@@ -192,7 +195,10 @@ def _deliver(route: Route) -> dict[str, Any] | None:
             _copy_runs(route, shipment["runs"], reset)
             outcome = {"refused": _missing(route, shipment["runs"])}
         rows.insert(
-            route.target_database, PeriodicTask, shipment["periodic_tasks"], unless_taken="tenant, name"
+            route.target_database,
+            PeriodicTask,
+            shipment.get("periodic_tasks", []),
+            unless_taken="tenant, name",
         )
         receipt = {"batch": shipment["id"], **outcome}
         route.store(target, received=received | {route.source: receipt})
@@ -245,7 +251,9 @@ def _delete(route: Route, receipt: dict[str, Any]) -> Counts:
         if whole := [UUID(each) for each in shipment.get("ends", ()) if each not in receipt["stuck"]]:
             batches.forget(route, source, whole)
         route.store(source, batch=None, sent=state["sent"] + len(arrived) if "sent" in state else None)
-    return Counts(runs=len(arrived), periodic_tasks=len(shipment["periodic_tasks"]), key_taken=len(refused))
+    return Counts(
+        runs=len(arrived), periodic_tasks=len(shipment.get("periodic_tasks", [])), key_taken=len(refused)
+    )
 
 
 def _open_shipment(route: Route) -> dict[str, Any] | None:

@@ -70,7 +70,8 @@ class Entry:
     @property
     def has_key_function(self) -> bool:
         """Whether `run()` calls the project's code."""
-        return options_of(self.task).unique_key is not None
+        options = options_of(self.task)
+        return options.unique_key is not None or options.serial_key is not None
 
     def skips(self, tick: datetime, seen_at: datetime) -> bool:
         """Return whether `tick` is skipped if no worker has looked between it and `seen_at`."""
@@ -78,16 +79,14 @@ class Entry:
 
     def run(self, tick: datetime | None = None) -> Columns:
         """Return the run of `tenant` for `tick`, or raise `InvalidEntry`."""
-        new = NewRun(
-            task=self.task, args=self.args, kwargs=self.kwargs, tenant_id=self.tenant, run_after=tick
-        )
+        new = NewRun(task=self.task, args=self.args, kwargs=self.kwargs, tenant_id=self.tenant)
         try:
-            return Preparation().columns(new)._replace(tick=tick)
+            return Preparation().columns(new, tick)
         except InvalidPayload as error:
             raise InvalidEntry("args", f"and 'kwargs' do not fit the task: {error}") from None
         except InvalidRun as error:
             raise InvalidEntry("task", f"cannot be enqueued: {error}") from None
-        except (Exception, SystemExit) as error:  # the task's own unique_key function
+        except (Exception, SystemExit) as error:  # the task's own key function
             raise InvalidEntry("args", f"and 'kwargs' are refused with {type(error).__name__}") from error
 
 

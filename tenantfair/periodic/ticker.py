@@ -105,7 +105,7 @@ class Ticker:
             metrics.increment("tenantfair_periodic_ticks_total", result="failed")
             message = (
                 "Periodic task %s has waited %g s for its tenants callable, the map of tenants,"
-                " its unique_key function or another database, and fires no tick until that returns"
+                " its key function or another database, and fires no tick until that returns"
             )
             self.log.error("periodic_stalled", message, call.name, _STALL_SECONDS, periodic=call.name)
         return call.future.done()

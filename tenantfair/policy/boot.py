@@ -55,6 +55,18 @@ def synchronize(using: str | None = None) -> SyncResult:
     return results[databases.aliases(using)[0]]
 
 
+def synchronize_for_test(database: Database) -> bool:
+    """Do what the first worker would, inside a `TestCase` that has set limits. Return whether it did.
+
+    Anywhere else a read must not switch the engine, because FIFO workers may be running.
+    """
+    settings = get_settings()
+    if not (database.in_test_case and settings.engine == "tenant_fair" and settings.default_max_active_runs):
+        return False
+    is_from_settings = get_default(using=database.alias).cap == settings.default_max_active_runs
+    return is_from_settings and _synchronize(database.alias, settings).switched
+
+
 def adopt_settings(alias: str, settings: Settings) -> None:
     """Do what `synchronize()` does, and note that a worker with these settings has written them."""
     _synchronize(alias, settings, settings_digest(settings))

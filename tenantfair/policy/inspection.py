@@ -18,6 +18,7 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
+from tenantfair.policy.boot import synchronize_for_test
 from tenantfair.policy.domain import Mode
 from tenantfair.policy.options import CONFIGURED, quota_in_force
 from tenantfair.quantities import is_integer, shown
@@ -89,7 +90,10 @@ def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspect
     until it ends.
     """
     scope_key = validate_scope(tenant_id)
-    row = _read(Database(placement.locate(scope_key, using)), [scope_key])[0]
+    database = Database(placement.locate(scope_key, using))
+    row = _read(database, [scope_key])[0]
+    if row["mode"] != "tenant_fair" and synchronize_for_test(database):
+        row = _read(database, [scope_key])[0]
     if not row["initialized"]:
         raise NotInitialized
     if row["mode"] != "tenant_fair":

@@ -21,11 +21,12 @@ from django.db.models.functions import Now
 from tenantfair import audit, databases
 from tenantfair.compat import AnyTask, Task
 from tenantfair.core import values
+from tenantfair.core.task_options import UniqueKey
 from tenantfair.db import Database, plans, wakeups
 from tenantfair.models import AuditEntry, Run
 from tenantfair.models.batches import BATCHES_PER_COMMIT
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import manage, selection, unique_keys
+from tenantfair.runs import announcing, manage, selection, unique_keys
 from tenantfair.runs.batches import marking
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, Word, ids_in_states, in_states
@@ -71,6 +72,7 @@ def cancel_many(
     state: State | Word | Iterable[State | Word] | None = None,
     queue: str | None = None,
     before: datetime | timedelta | str | None = None,
+    serial_key: UniqueKey | None = None,
     dry_run: bool = False,
     progress: Progress | None = None,
     actor: str | None = None,
@@ -86,7 +88,7 @@ def cancel_many(
     stage and no `on_failure` run follows.
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
-    return _change_matching(CANCEL, filters, dry_run, progress, actor, using)
+    return _change_matching(CANCEL, filters | {"serial_key": serial_key}, dry_run, progress, actor, using)
 
 
 def retry_many(
@@ -96,6 +98,7 @@ def retry_many(
     state: State | Word | Iterable[State | Word] | None = None,
     queue: str | None = None,
     before: datetime | timedelta | str | None = None,
+    serial_key: UniqueKey | None = None,
     dry_run: bool = False,
     progress: Progress | None = None,
     actor: str | None = None,
@@ -108,7 +111,7 @@ def retry_many(
     With `state="retrying"` it does the same to runs that await their next attempt.
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
-    return _change_matching(RETRY, filters, dry_run, progress, actor, using)
+    return _change_matching(RETRY, filters | {"serial_key": serial_key}, dry_run, progress, actor, using)
 
 
 def _change_matching(
@@ -241,6 +244,7 @@ class _Row(NamedTuple):
     unique_key: str | None
     status: str
     batch_id: UUID | None
+    run_id: UUID
 
     @property
     def needed_key(self) -> unique_keys.Key | None:
@@ -359,6 +363,7 @@ class _Action:
                 wakeups.request(alias)
                 if self.announces:
                     manage.announce_cancelled({row.pk: row.task_path for row in free}, alias)
+                    announcing.cancelled([row.run_id for row in free], alias)
             result = replace(
                 self.result,
                 changed=self.result.changed + len(free),

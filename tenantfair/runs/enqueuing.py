@@ -25,7 +25,7 @@ from tenantfair.runs import backlog, progress, unique_keys
 from tenantfair.runs.arrivals import Arrival
 from tenantfair.runs.batches import marking, reading
 from tenantfair.runs.batches.members import Members, backend_database
-from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
+from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation, variant_for
 from tenantfair.runs.states import IS_CLAIMED
 from tenantfair.sql import load
 from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
@@ -52,6 +52,7 @@ def enqueue(
     priority: int | None = None,
     unique_key: UniqueKey | None = None,
     expires: datetime | Seconds | None = None,
+    serial_key: UniqueKey | None = None,
     using: str | None = None,
 ) -> UUID:
     """Create one run of `task` and return its id.
@@ -67,6 +68,7 @@ def enqueue(
     The enqueue of a debounced task never waits, and is followed by another run even if that one is running.
 
     The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
+    A tenant's runs with one `serial_key` run one at a time, in the order of their enqueues.
     """
     new = NewRun(
         task=task,
@@ -80,6 +82,7 @@ def enqueue(
         priority=priority,
         unique_key=unique_key,
         expires=expires,
+        serial_key=serial_key,
     )
     return create(new, using=using).run_id
 
@@ -115,8 +118,8 @@ def _insert_one(database: Database, columns: Columns) -> Enqueued:
 
 def _try_insert(database: Database, statement: str, columns: Columns, **params: object) -> Enqueued | None:
     """Insert a run without a key. Return None if the statement has left it out."""
-    params |= backlog.default_param()
-    if (enqueued_at := database.value(statement, columns._asdict() | params)) is None:
+    params |= backlog.default_param() | {"status": columns.status}
+    if (enqueued_at := database.value(variant_for([columns], statement), columns._asdict() | params)) is None:
         return None
     wakeups.request(database.alias, due=[columns.run_after or columns.delay])
     return Enqueued(columns.run_id, enqueued_at, is_new=True)
@@ -239,33 +242,39 @@ def _duplicates_as_run_exists() -> Iterator[None]:
 
 def _copy(database: Database, rows: Sequence[Columns]) -> None:
     """Insert `rows` in their order, or raise `BacklogFull`. The database's clock is read once for all."""
-    connection = database.connection
+    connection, statement = database.connection, variant_for(rows, "copy_runs")
+    has_keys = statement.endswith("+")
     found, now = database.one("read_backlogs", backlog.params(rows))
     backlog.Backlogs(found).across_moves().require_room(database, rows)
     with connection.cursor() as cursor:
         for first in range(0, len(rows), _COPY_ROWS):
-            with connection.wrap_database_errors, cursor.copy(load("copy_runs")) as stream:
+            with connection.wrap_database_errors, cursor.copy(load(statement)) as stream:
                 for start in range(first, min(first + _COPY_ROWS, len(rows)), _CHUNK_ROWS):
-                    stream.write(_copy_lines(rows[start : start + _CHUNK_ROWS], now))
+                    stream.write(_copy_lines(rows[start : start + _CHUNK_ROWS], now, has_keys=has_keys))
 
 
-def _copy_lines(rows: Sequence[Columns], now: datetime) -> str:
+def _copy_lines(rows: Sequence[Columns], now: datetime, *, has_keys: bool) -> str:
     """Return `rows` in COPY's text format, in the column order of copy_runs.sql.
 
     Only backslashes need escaping: `Preparation` refuses tabs and line ends in names, and JSON escapes them.
     No value is empty, so an empty field stands for NULL.
     """
     stamp = f"{now.isoformat()}Z"
+    at_once = f"{stamp}\t{Run.Status.RUNNING}"
+    before_key = "\t" if has_keys else ""
     lines = [
-        f"{stamp if row.run_after is None and row.delay is None else _due(row, now)}\t{stamp}\t{stamp}"
+        f"{row.batch_id or ''}\t{'' if row.batch_stage is None else row.batch_stage}\t"
+        f"{_start(row, now) if row.run_after or row.delay or row.serial_key else at_once}\t{stamp}\t{stamp}"
         f"\t{row.run_id.hex}\t{row.tenant_id or ''}\t{row.task_path}\t{row.args}\t{row.kwargs}"
         f"\t{row.queue_name}\t{row.backend}\t{row.retry_limit}\t{row.priority}\t{row.tick or ''}"
-        f"\t{f'{now + row.expires_in}Z' if row.expires_in else row.expires_at or ''}\t{row.batch_id or ''}"
-        f"\t{'' if row.batch_stage is None else row.batch_stage}\t{row.trace_context or ''}\n"
+        f"\t{f'{now + row.expires_in}Z' if row.expires_in else row.expires_at or ''}"
+        f"\t{row.trace_context or ''}{before_key}{row.serial_key or ''}\n"
         for row in rows
     ]
     return "".join(lines).replace("\\", "\\\\")
 
 
-def _due(row: Columns, now: datetime) -> str:
-    return (row.run_after or (now + (row.delay or timedelta(0))).replace(tzinfo=UTC)).isoformat()
+def _start(row: Columns, now: datetime) -> str:
+    """Return the due time and the status of a run that is not due at once."""
+    due = row.run_after or (now + (row.delay or timedelta(0))).replace(tzinfo=UTC)
+    return f"{'' if row.serial_key else due.isoformat()}\t{row.status}"

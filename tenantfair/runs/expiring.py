@@ -17,6 +17,7 @@ from django.db.models.lookups import Exact
 from tenantfair import metrics
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.models.batches import BATCHES_PER_COMMIT
+from tenantfair.runs import announcing
 from tenantfair.runs.outcomes import EXPIRY_ERROR
 from tenantfair.runs.searching import ERROR_CLASS
 
@@ -68,7 +69,9 @@ def _late_tenants(database: Database, now: datetime | None) -> Iterator[list[str
 def _expire(database: Database, scope_key: str, now: datetime | None) -> int:
     params = {"scope_key": scope_key, "now": now, "limit": _BATCH_RUNS, "error": json.dumps(EXPIRY_ERROR)}
     with database.short_transaction():
-        if expired := database.execute("expire_runs", {**params, "batches": BATCHES_PER_COMMIT}):
+        rows = database.rows("expire_runs", {**params, "batches": BATCHES_PER_COMMIT})
+        announcing.cancelled([run_id for (run_id,) in rows], database.alias, expired=True)
+        if expired := len(rows):
             # A slot may be free now, or a batch may go on.
             wakeups.request(database.alias)
     metrics.increment("tenantfair_expired_runs_total", expired)

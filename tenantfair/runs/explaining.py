@@ -19,7 +19,8 @@ from tenantfair.core.reasons import NOT_DUE, Reason
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
 from tenantfair.models import Partition, Run, WorkerStatus
-from tenantfair.runs import isolating
+from tenantfair.policy.boot import synchronize_for_test
+from tenantfair.runs import isolating, serial_keys
 from tenantfair.runs.batches import reading as batches
 from tenantfair.runs.capacity import Capacity, read_capacity
 from tenantfair.runs.explanation import Explanation
@@ -85,12 +86,14 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     params = {"run_id": run_id, "now": now, "queues": queues, "limit": AHEAD_LIMIT, "not_due": list(NOT_DUE)}
     if not (rows := database.dicts("explain_run", params | {"queue": queue})):
         raise RunNotFound(run_id)
+    if rows[0]["is_legacy"] and synchronize_for_test(database):
+        return explain_run_at(now, run_id, database)
     capacity = capacity.for_tenants([rows[0]["tenant_id"] or TENANTLESS_SCOPE], database)
     (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
     if moving_to is not None:
         raise databases.InTransit(run_id, explanation)
     explanation = _with_holder(_with_isolation(now, explanation, database), database)
-    return _with_bound(now, explanation, capacity, database)
+    return _with_bound(now, _with_waits([explanation], database)[0], capacity, database)
 
 
 def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) -> Explanation:
@@ -159,7 +162,26 @@ def _of_tenants(
     tenant_ids = [scope_key or None for scope_key in scope_keys]
     idle = {each: Explanation(reason="finished", subject="tenant", tenant_id=each) for each in tenant_ids}
     explained = idle | {facts["tenant_id"]: _explanation(facts, "tenant", capacity) for facts in rows}
-    return {each.tenant_id: each for each in _with_moves(list(explained.values()), database)}
+    explanations = _with_waits(list(explained.values()), database)
+    return {each.tenant_id: each for each in _with_moves(explanations, database)}
+
+
+def _with_waits(explanations: list[Explanation], database: Database) -> list[Explanation]:
+    """Add the serial keys and timed waits, which the claim does not know."""
+    idle = [each.run_id for each in explanations if each.reason in {"waiting", "scheduled", "poisoned"}]
+    columns = ("run_id", "scope_key", "status", "serial_key", "key_held_since", "wake_at", "wait_until")
+    runs = Run.objects.using(database.alias).only(*columns).in_bulk(idle, field_name="run_id")
+
+    def completed(why: Explanation) -> Explanation:
+        if (run := runs.get(why.run_id)) is None:
+            return why
+        if run.awaits_key:
+            return replace(why, awaits_key=True, in_front=serial_keys.run_in_front(database, run))
+        if why.reason == "poisoned" and run.serial_key:
+            return replace(why, behind=serial_keys.count_behind(database, [run.pk]))
+        return replace(why, awaits_signal=why.reason == "scheduled" and run.awaits_signal)
+
+    return list(map(completed, explanations))
 
 
 def _with_moves(explanations: list[Explanation], database: Database) -> Iterator[Explanation]:

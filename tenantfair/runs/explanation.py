@@ -18,6 +18,7 @@ from tenantfair.conf import get_settings
 from tenantfair.core.display import quoted
 from tenantfair.core.reasons import BATCH_ENDS, WORDING, Reason
 from tenantfair.runs.isolating import IsolationReason
+from tenantfair.runs.serial_keys import BEHIND_LIMIT
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -75,6 +76,13 @@ class Explanation:
     # The other tenant that holds most of the queue's shared cap; "" for the runs without a tenant. No
     # sentence names it, because a project may show those to its customers.
     held_by: str | None = None
+    # Whether a waiting run waits for its serial key, and the run in front, which holds that or gets it next.
+    awaits_key: bool = False
+    in_front: UUID | None = None
+    # How many runs wait for the serial key of a poisoned run, up to 10,000.
+    behind: int | None = None
+    # Whether a signal would wake a scheduled run.
+    awaits_signal: bool = False
 
     @property
     def sentence(self) -> str:
@@ -94,6 +102,8 @@ class Explanation:
         """The part of `advice` that is about the reason itself."""
         if self.lease_expired and self.reason == "waiting":
             return _("Check that the run has stopped, then reap its lease.")
+        if self.awaits_key:
+            return _("If the run in front is stuck, retry or cancel it.") if self.in_front else ""
         if self.subject == "batch" and self.status == "failed":
             if self.stage_error:
                 return _("Remove the cause of the error, then retry the batch.")
@@ -143,6 +153,8 @@ def _sentences(why: Explanation) -> Iterator[str]:
     yield from _move(why)
     if why.abandons and why.reason == "scheduled":
         yield _("It waits for a worker that has its task and accepts its arguments; see its last error.")
+    if why.behind:
+        yield behind_sentence(why.behind)
     if why.ahead:
         yield _ahead(why.ahead, why.ahead_is_exact)
     if why.parent and why.parent != why.tenant_id:
@@ -212,6 +224,10 @@ def _reason(why: Explanation) -> Iterator[str]:
             yield from _turn(why)
         case "waiting" if why.lease_expired:
             yield _("Leases are recovered manually, so no worker takes the run over.")
+        case "waiting" if why.awaits_key:
+            yield from _key(why)
+        case "scheduled" if why.awaits_signal and why.subject == "run":
+            yield _("This run waits for a signal until %s.") % _time(why.due_at)
         case "finished" if why.subject == "run":
             yield str(sentences[str(why.status)])
         case "scheduled":
@@ -223,6 +239,23 @@ def _reason(why: Explanation) -> Iterator[str]:
             yield text % _queue(why) if why.limited_by in {"queue", "queue_limit"} else text
             if why.next_token_at is not None:
                 yield _("The next start is allowed at %s.") % _time(why.next_token_at)
+
+
+def _key(why: Explanation) -> Iterator[str]:
+    if why.subject == "run":
+        yield _("This run waits for its serial key.")
+    else:
+        yield _("No run of this tenant is due. At least one waits for its serial key.")
+    if why.in_front is not None:
+        yield _("The run %s is in front of it.") % why.in_front
+
+
+def behind_sentence(behind: int) -> str:
+    """Return the sentence about the runs that poisoned runs hold up."""
+    return (
+        _("Runs that wait for the same serial key: %s.")
+        % f"{_number(behind)}{'+' * (behind >= BEHIND_LIMIT)}"
+    )
 
 
 def _cap(why: Explanation) -> Iterator[str]:

@@ -6,6 +6,7 @@ import json
 import logging
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
@@ -19,6 +20,7 @@ from tenantfair.core import errors, payloads, values
 from tenantfair.db import Database, prepared, sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import Partition, Policy, Run
+from tenantfair.runs import announcing, progress, serial_keys
 from tenantfair.runs.log_facts import about
 from tenantfair.runs.outcomes import (
     EXPIRY_ERROR,
@@ -108,8 +110,26 @@ def _settle_outcomes(outcomes: Sequence[Outcome], database: Database) -> Settlem
     first |= _keeping_tokens(first.values(), database)
     writes = [write(outcome) for run_id, outcome in first.items() if run_id not in withheld]
     leases = {run_id: outcome.lease for run_id, outcome in first.items()}
+    progress.keep(database, leases.values())
     settled = _settle(database, writes, leases) if writes else _together([])
-    return replace(settled, accepted=settled.accepted | withheld) if withheld else settled
+    settled = replace(settled, accepted=settled.accepted | withheld) if withheld else settled
+    _follow_keys(database, [lease for lease in leases.values() if lease.key_held_since], settled)
+    expired = [row.run_id for row in writes if row.kind == "expired" and row.run_id in settled.accepted]
+    announcing.cancelled(expired, database.alias, expired=True)
+    return settled
+
+
+def _follow_keys(database: Database, keyed: Sequence[Lease], settled: Settlement) -> None:
+    """Wake the workers of the keys' next runs, and free the keys that cancelled runs have kept until now."""
+    if not keyed:
+        return
+    wakeups.request(database.alias)
+    held = settled.accepted | settled.busy
+    # The outcomes are stored, so no error may be raised. The keys are free after one lease anyway.
+    with suppress(Error), database.savepoint():
+        serial_keys.report_lost(
+            database, (each for each in keyed if each.run_id not in held), are_executing=False
+        )
 
 
 def _keeping_tokens(outcomes: Iterable[Outcome], database: Database) -> dict[UUID, Outcome]:
@@ -316,6 +336,8 @@ class Write(NamedTuple):
     consumed: int = 0
     queue_name: str | None = None
     priority: int | None = None
+    # True stores the due time as the end of a wait, False clears that end, and None keeps it.
+    is_wait: bool | None = None
 
     @property
     def carries_payload(self) -> bool:
@@ -351,9 +373,11 @@ def _converted(outcome: Outcome) -> Write:
             due_at = None if until is None else values.moment(until, what="until")
             kind = "waiting" if outcome.unless_signalled else "snoozed"
             row = _row(lease, kind, state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
-            return _routed(row, outcome.route)
-        case Waiting(consumed=consumed):
-            return _row(lease, "waiting", state=outcome.state, consumed=consumed)
+            return _routed(row._replace(is_wait=None if outcome.is_imposed else False), outcome.route)
+        case Waiting(until=until, delay=delay, consumed=consumed):
+            due_at = None if until is None else values.moment(until, what="until")
+            row = _row(lease, "waiting", state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
+            return row._replace(is_wait=True)
         case Released(started=False, requeue=True) if lease.work_class == "queued_ready":
             return _row(lease, "returned", due_at=lease.eligible_at)
         case Released(started=False, interrupted=True):

@@ -1,8 +1,7 @@
-"""Builds the text and the `extra` of log records about one run, and reports poisoned runs."""
+"""Builds the text and the `extra` of log records about one run."""
 
 from __future__ import annotations
 
-import logging
 from datetime import timedelta
 from typing import Any
 
@@ -10,10 +9,6 @@ from tenantfair import frameworks
 from tenantfair.claim.records import Lease, Poisoned
 from tenantfair.conf import get_settings
 from tenantfair.core.display import quoted
-from tenantfair.core.errors import bounded
-from tenantfair.exceptions import RunPoisoned
-from tenantfair.telemetry.failures import report_failure
-from tenantfair.telemetry.logs import log_safely
 
 
 def about(event: str, run: Lease | Poisoned, worker_id: str | None = None) -> dict[str, Any]:
@@ -59,29 +54,3 @@ def _duration(seconds: float) -> str:
     if seconds < 120:
         return f"{seconds:.0f} s"
     return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
-
-
-def report_poisoned(logger: logging.Logger, run: Poisoned, worker_id: str | None, *, using: str) -> None:
-    """Report a poisoned run as a failure, and tell the framework that has its task; never raises.
-
-    Its attempts left no exception, so there are no frames to show.
-    """
-    report_failure(
-        logger,
-        "Run %s of %s is poisoned: %s",
-        run.run_id,
-        run.task_path,
-        run.poison_reason,
-        error=RunPoisoned(
-            f"{run.task_path} was started too often without an outcome; it may kill its worker"
-        ),
-        extra=about("run_poisoned", run, worker_id),
-        tenant_id=run.tenant_id,
-    )
-    try:
-        if (framework := frameworks.owner(run.task_path)) is not None:
-            framework.on_poisoned(run.run_id, using)
-    except Exception as error:  # the other runs of the same claim or reap must still be reported
-        message = "Run %s: its framework could not be told that it is poisoned"
-        facts = about("receiver_left", run, worker_id)
-        log_safely(logger, logging.ERROR, message, run.run_id, exc_info=bounded(error), extra=facts)

@@ -28,7 +28,7 @@ from tenantfair.exceptions import (
     UniqueKeyTaken,
 )
 from tenantfair.models import Run
-from tenantfair.runs import unique_keys
+from tenantfair.runs import announcing, unique_keys
 from tenantfair.runs.batches import marking
 from tenantfair.runs.outcomes import MAX_SIGNALS
 from tenantfair.runs.reading import RunView, views
@@ -81,6 +81,7 @@ def _cancel(run: Run, state: State) -> Changes:
         return None
     if state not in CANCEL.states:
         raise RunNotActive(run.run_id, state)
+    announcing.cancelled([run.run_id], run._state.db)
     return CANCEL.columns
 
 
@@ -130,7 +131,7 @@ def signal(run_id: UUID | str, payload: Any, *, using: str | None = None) -> Run
         if run.finished_at is not None:
             raise RunNotActive(run.run_id, state)
         kept: dict[str, Any] = {"pending_signals": _pending([*run.pending_signals, payload], run.task_path)}
-        return {**kept, **QUEUED} if state == "waiting" else kept
+        return {**kept, **QUEUED} if run.awaits_signal and state in {"waiting", "scheduled"} else kept
 
     return _change(run_id, using, decide)
 
@@ -206,7 +207,7 @@ def _change_once(database: Database, run_id: UUID, decide: Decision) -> RunView:
         changes = decide(run, row.values_list(STATE_EXPRESSION, flat=True).get())
         if changes is not None:
             row.update(**changes, updated_at=Now())
-            if changes.get("wake_at") is not None:
+            if changes.get("wake_at") is not None or run.serial_key:
                 wakeups.request(database.alias)
         changed = views(row)
     if not changed:

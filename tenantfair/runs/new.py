@@ -87,6 +87,7 @@ class NewRun:
     number of attempts that may fail before the run fails. `priority`, -100..100, orders the due runs of one
     tenant, highest first. While an unfinished run of the tenant and task has `unique_key`, none is created.
     The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
+    A tenant's runs with one `serial_key` run one at a time, in order.
     """
 
     task: Any
@@ -100,6 +101,7 @@ class NewRun:
     priority: int | None = None
     unique_key: UniqueKey | None = None
     expires: datetime | Seconds | None = None
+    serial_key: UniqueKey | None = None
 
     @classmethod
     def of(cls, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Self:
@@ -119,19 +121,30 @@ class Columns(NamedTuple):
     backend: str
     retry_limit: int
     priority: int
-    run_after: datetime | None
-    delay: timedelta | None
-    unique_key: str | None
-    trace_context: str | None
+    run_after: datetime | None = None
+    delay: timedelta | None = None
+    unique_key: str | None = None
+    trace_context: str | None = None
     tick: datetime | None = None
     # A time, or a duration from the database's clock, as `run_after` and `delay`.
     expires_at: datetime | None = None
     expires_in: timedelta | None = None
     # The unique key again, if the run is debounced.
     debounce_key: str | None = None
+    serial_key: str | None = None
     # Only COPY writes these two.
     batch_id: UUID | None = None
     batch_stage: int | None = None
+
+    @property
+    def status(self) -> str:
+        """The status to insert. A run waits for its serial key until the commit, at least."""
+        return "running" if self.serial_key is None else "waiting"
+
+
+def variant_for(rows: Sequence[Columns], statement: str) -> str:
+    """Return the name of the variant of an insert that has the columns which `rows` need."""
+    return f"{statement}+" if any(row.serial_key for row in rows) else statement
 
 
 class Enqueued(NamedTuple):
@@ -166,7 +179,7 @@ class Preparation:
         self._tenants: set[str] = set()
         self._databases: dict[tuple[str | None, str | None], Database] = {}
 
-    def columns(self, new: NewRun) -> Columns:
+    def columns(self, new: NewRun, tick: datetime | None = None) -> Columns:
         """Return the row for `new`. Raises `InvalidRun`, `InvalidTenant` or `InvalidPayload`."""
         defaults = self._tasks.get(id(new.task)) or self._defaults(new.task)
         task, path, queue, backend, limit, priority, _, options = defaults
@@ -178,20 +191,28 @@ class Preparation:
         if new.priority is not None:
             priority = validate_priority(new.priority)
         args, kwargs = self._payload(new.args, new.kwargs)
-        key, expires, is_debounced = new.unique_key, new.expires, False
-        due = values.due(after, what="run_after")
+        key, serial_key, expires, is_debounced = new.unique_key, new.serial_key, new.expires, False
+        due = values.due(tick or after, what="run_after")
         if (call := (id(task), len(new.args), *(new.kwargs or ()))) not in self._calls:
             _check_arguments(new)
             self._calls.add(call)
         if options is not None:
             expires = options.expires if expires is None else expires
             if key is None and options.unique_key is not None:
-                _require_fit(options.unique_key, len(new.args), new.kwargs, "the task's unique_key function")
-                # The function gets the decoded JSON, as the task will, whichever API enqueues the run.
-                key = options.unique_key(*json.loads(args), **json.loads(kwargs))
+                key = _computed(options.unique_key, args, kwargs, "unique_key")
+            if serial_key is None and options.serial_key is not None:
+                serial_key = _computed(options.serial_key, args, kwargs, "serial_key")
             if key is not None and options.debounce is not None:
                 is_debounced, due = True, _later(due, options.debounce, "debounce")
-        key = None if key is None else _unique_key(key)
+        key = None if key is None else stored_key(key, "unique_key")
+        if serial_key is not None:
+            serial_key = stored_key(serial_key, "serial_key")
+            if key is not None:
+                raise InvalidRun("a run with a serial_key cannot have a unique_key, which drops enqueues")
+            if after is not None:
+                raise InvalidRun(
+                    "a run with a serial_key cannot have run_after: all later runs would wait too"
+                )
         return Columns(
             new_run_id() if new.run_id is None else values.run_id(new.run_id),
             self.tenant(new.tenant_id, task),
@@ -205,9 +226,10 @@ class Preparation:
             *due,
             key,
             otel.current_context(),
-            None,
+            tick,
             *_expiry(expires, due),
             key if is_debounced else None,
+            serial_key,
         )
 
     def database(self, new: NewRun, columns: Columns, using: str | None) -> Database:
@@ -356,15 +378,24 @@ def _later(when: _When, seconds: float, what: str) -> _When:
         raise InvalidRun(f"run_after plus {what} lies after the year 9999") from None
 
 
-def _unique_key(value: object) -> str:
+def _computed(
+    function: Callable[..., UniqueKey | None], args: str, kwargs: str, what: str
+) -> UniqueKey | None:
+    """Call a task's key function with the decoded JSON, as the task will be, whichever API enqueues."""
+    positional, named = json.loads(args), json.loads(kwargs)
+    _require_fit(function, len(positional), named, f"the task's {what} function")
+    return function(*positional, **named)
+
+
+def stored_key(value: object, what: str) -> str:
     """Return the key as it is stored: an integer or a UUID as its text."""
     if isinstance(value, UUID):
         return str(value)
     if is_integer(value, -_LARGEST_KEY, _LARGEST_KEY):
         return str(int(value))
     if not isinstance(value, str):
-        raise InvalidRun(f"unique_key is a string, an integer or a UUID, not this {type(value).__name__}")
-    return values.label(value, what="unique_key")
+        raise InvalidRun(f"{what} is a string, an integer or a UUID, not this {type(value).__name__}")
+    return values.label(value, what=what)
 
 
 def _queue(task: AnyTask, name: object) -> str:

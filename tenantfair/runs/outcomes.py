@@ -116,6 +116,8 @@ class Snoozed:
     route: Route | None = None
     # Whether it is due at once if a signal is pending beyond those consumed, as after `Waiting`.
     unless_signalled: bool = False
+    # Whether the worker has decided on it. The next attempt then still learns that a wait has timed out.
+    is_imposed: bool = field(default=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)
@@ -129,14 +131,25 @@ class Snoozed:
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """The task waits for a signal; it is due at once when one is pending beyond those consumed."""
+    """The task waits for a signal; it is due at once when one is pending beyond those consumed.
+
+    It is also due at `until`, or after `delay` by the database's clock.
+    """
 
     lease: Lease
     state: Any = field(default=UNSET, repr=False)
     consumed: int = 0
+    until: datetime | None = None
+    delay: timedelta | None = None
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)
+        if self.until is not None:
+            values.moment(self.until, what="until")
+            if self.delay is not None:
+                raise InvalidRun("a wait has either until or a timeout, not both")
+        elif self.delay is not None:
+            object.__setattr__(self, "delay", values.delay(self.delay, what="timeout"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import json
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from numbers import Real
 from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 from uuid import UUID
 
+from django.db import DatabaseError
 from django.db.models import F, OuterRef, Subquery
 from django.db.models.expressions import Combinable
-from django.db.models.functions import JSONObject
+from django.db.models.functions import Coalesce, JSONObject
 from django.utils.functional import Promise
 
+from tenantfair import frameworks
+from tenantfair.claim.records import Lease
 from tenantfair.core.errors import safe_error_text
+from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Progress
 from tenantfair.quantities import shown
+from tenantfair.runs.outcomes import Outcome
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -55,6 +61,17 @@ class Meter:
             yield
         finally:
             self.claim_token = None
+
+    def added_to(self, lease: Lease) -> Lease:
+        """Return `lease` with the latest report, unless it has one. Other frameworks keep their own."""
+        if (report := self.latest) is None or lease.progress or frameworks.is_foreign(lease.task_path):
+            return lease
+        values = {"done": report.done, "total": report.total, "message": report.message}
+        return lease._replace(progress=json.dumps(values))
+
+    def ending(self, outcome: Outcome) -> Outcome:
+        """Return `outcome` with the latest report."""
+        return outcome if self.latest is None else replace(outcome, lease=self.added_to(outcome.lease))
 
 
 _current: Final[ContextVar[Meter | None]] = ContextVar("tenantfair_meter", default=None)
@@ -98,6 +115,27 @@ def _whole(number: Any, what: str) -> int:
         if is_number and 0 <= number < _LARGEST + 1:
             return int(number)
     raise InvalidRun(f"{what} is a number in 0..{_LARGEST}, not {shown(number)}")
+
+
+def keep(database: Database, leases: Iterable[Lease]) -> None:
+    """Store on their runs the reports that these leases have."""
+    if reporting := [lease for lease in leases if lease.progress]:
+        params = {
+            name: [getattr(each, name) for each in reporting]
+            for name in ("run_id", "claim_token", "progress")
+        }
+        try:
+            with database.savepoint():
+                database.execute("keep_progress", params)
+        except DatabaseError as error:
+            # A trigger of the project that refuses one run must not hold up the others' outcomes.
+            if sqlstates.is_unavailable(error):
+                raise
+
+
+def last_report() -> Coalesce:
+    """Return an annotation for runs: `stored_report()`, or else what an earlier attempt has left."""
+    return Coalesce(stored_report(), "last_progress")
 
 
 def stored_report() -> Subquery:

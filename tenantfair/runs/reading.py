@@ -56,6 +56,7 @@ class RunView:
     debounce_key: str | None = field(default=None, repr=False)
     batch_id: UUID | None = None
     batch_stage: int | None = None
+    serial_key: str | None = field(default=None, repr=False)
 
 
 _STORED: Final = [column.name for column in fields(RunView) if column.name not in {"state", "saved_state"}]

@@ -20,13 +20,14 @@ from django.db.models.functions import Coalesce, Now
 from tenantfair import audit, databases, placement, policy
 from tenantfair.core import values
 from tenantfair.db import Database, deleting, plans
-from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized, TenantMoved
+from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized, TenantMoved, WaitRefused
 from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
 from tenantfair.policy.options import CAP, CONFIGURABLE
 from tenantfair.policy.tenants import leave_group
 from tenantfair.runs import bulk, selection
 from tenantfair.runs.batches import marking
+from tenantfair.runs.progress import current_meter
 from tenantfair.runs.pruning import HAS_NO_RUNS, Deletion
 from tenantfair.runs.states import CANCEL, IS_CLAIMED, IS_FINISHED, UNFINISHED, in_states
 from tenantfair.tenants import TenantKey, Tenantless
@@ -69,8 +70,8 @@ def remove_tenant(
 
     It waits up to `timeout` (a timedelta or seconds) for running work, and not at all inside the caller's
     transaction. Call it again if the result is not `removed`. Raises `InvalidOption` for a parent with
-    members, before it changes anything. It is removed from every database, or with `using` from that one
-    and from those that it has left for that one.
+    members, and `WaitRefused` in a task of that tenant, before it changes anything. It is removed from every
+    database, or with `using` from that one and from those that it has left for that one.
     """
     deadline = time.monotonic() + values.seconds(timeout, what="timeout")
     with audit.acting_as_given(actor):
@@ -118,6 +119,7 @@ class _Everywhere:
 
     def advance(self, limit: int | None) -> RemovalResult:
         """Go as far as is possible without waiting. No hold or pause ends while a database has runs."""
+        self._refuse_own_task()
         # Half of a batch would stay on the target for ever. Workers finish the handover.
         if {part.hands_batches_to() for part in self.parts} - {None, *self.aliases}:
             return self._total([part.result for part in self.parts])
@@ -129,6 +131,14 @@ class _Everywhere:
                 if not part.advance(limit).removed:
                     break
         return self._total([part.result for part in self.parts])
+
+    def _refuse_own_task(self) -> None:
+        meter = current_meter()
+        if meter and any(part.running.filter(claim_token=meter.claim_token).exists() for part in self.parts):
+            raise WaitRefused(
+                "a task cannot remove its own tenant, because the removal waits for that tenant's runs;"
+                " enqueue it with .using(tenant=runs.TENANTLESS), and pass the tenant as an argument"
+            )
 
     def _report(self) -> None:
         if self.progress is not None:

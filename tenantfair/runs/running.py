@@ -56,6 +56,7 @@ def checkpoint(lease: Lease, state: Any, *, using: str | None = None) -> int:
         "claim_token": lease.claim_token,
         "checkpoint_seq": lease.checkpoint_seq,
         "state": payloads.encode(state, what="state"),
+        "progress": lease.progress,
     }
     rows = database.retried(partial(_rows, database, "checkpoint_run", params))
     if not rows:

@@ -93,12 +93,12 @@ def is_task(name: str) -> Q:
 def has_words(text: str, *, in_payload: bool) -> Q:
     """Return the condition that each word is in a run's task, tenant or last error, or ends its id.
 
-    With `in_payload`, the error's message and the arguments count too. Case does not. No index helps, so
-    apply it to a bounded number of rows.
+    With `in_payload`, the error's message, the arguments and the serial key count too. Case does not. No
+    index helps, so apply it to a bounded number of rows.
     """
     parts: list[Any] = [F("task_path"), F("scope_key"), ERROR_CLASS]
     if in_payload:
-        parts += [Right(TRACEBACK, _MESSAGE_CHARACTERS), _arguments()]
+        parts += [Right(TRACEBACK, _MESSAGE_CHARACTERS), _arguments(), F("serial_key")]
     joined = Func(Value(" "), *parts, function="concat_ws", output_field=TextField())
     # Tenant ids have the collation "C", in which only ASCII has a case.
     searched, words = Collate(joined, "default"), text.split()

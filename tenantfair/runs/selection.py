@@ -20,6 +20,7 @@ from tenantfair.db import Database, plans
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Run
 from tenantfair.quantities import shown
+from tenantfair.runs.new import stored_key
 from tenantfair.runs.states import (
     GROUPS,
     WORD_EXPRESSION,
@@ -75,6 +76,7 @@ def select(
     state: object,
     queue: object,
     before: object,
+    serial_key: object = None,
 ) -> Selection:
     """Return the selection. Raises `InvalidRun` or `InvalidTenant` if a filter is bad or none is given."""
     condition = Q()
@@ -97,6 +99,10 @@ def select(
     if queue is not None:
         filters["queue"] = values.label(queue, what="queue")
         condition &= Q(queue_name=filters["queue"])
+    if serial_key is not None:
+        condition &= Q(serial_key=stored_key(serial_key, "serial_key"))
+        # A key is made from the arguments, which the history's readers may not see.
+        filters["serial_key"] = True
     if isinstance(before, timedelta | str):
         before = values.delay(values.unambiguous(before, what="before"), what="before")
     elif before is not None:

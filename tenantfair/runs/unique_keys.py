@@ -16,7 +16,7 @@ from tenantfair.conf import get_settings
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import RunBusy, UniqueKeyBusy
 from tenantfair.runs import backlog, follow_ups
-from tenantfair.runs.new import Columns, Enqueued
+from tenantfair.runs.new import Columns, Enqueued, variant_for
 
 _INDEX: Final = "tenantfair_run_unique_key"
 _STATEMENT_ROWS: Final = 500
@@ -174,11 +174,12 @@ def _try_insert(
         **_arrays(rows),
         **backlog.default_param(),
         "unique_key": [None if row.debounce_key else row.unique_key for row in rows],
+        "status": [row.status for row in rows],
         "now": now,
         "milliseconds": round(get_settings().unique_key_timeout * 1000) if is_bounded else None,
         "unchecked_scope": unchecked_scope,
     }
-    run_ids, at, _ = database.one("enqueue_keyed_runs", params)
+    run_ids, at, _ = database.one(variant_for(rows, "enqueue_keyed_runs"), params)
     inserted = set(run_ids or ())
     runs = {_identity(row): Enqueued(row.run_id, at, is_new=True) for row in rows if row.run_id in inserted}
     runs.update(find_runs(database, [key_of(row) for row in rows if row.run_id not in inserted]).items())

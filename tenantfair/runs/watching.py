@@ -43,7 +43,7 @@ _WAIT: Final = re.compile(_WAITING + "([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{1
 class Status:
     """How far a run or a batch is. It has no payloads, and its `repr` omits the message.
 
-    A run has the progress of its running attempt, so none before a start and none after an outcome. A batch
+    A run has the progress that its task has reported last, in whichever attempt. A batch
     has the number of its finished members, and of all its members so far.
     """
 
@@ -242,7 +242,7 @@ class _Found(NamedTuple):
 
 
 def _find_run(database: Database, run_id: UUID) -> _Found | None:
-    columns = ("scope_key", "claim_token", "moving_to", STATE_EXPRESSION, progress.stored_report())
+    columns = ("scope_key", "claim_token", "moving_to", STATE_EXPRESSION, progress.last_report())
     row = Run.objects.using(database.alias).filter(run_id=run_id).values_list(*columns).first()
     if row is None:
         return None

@@ -2,11 +2,13 @@
 
 A file's name is unique across the folders. `NAME.vN.sql` is installed by exactly one migration and never
 changes once released; `manifest` lists the current ones. A file without a version is a statement that Python
-runs. This module imports nothing of the package, because migrations depend on it.
+runs, and `{{ name }}` in it stands for another file. Only its variant `NAME+` has the parts in `{+ +}`.
+This module imports nothing of the package, because migrations depend on it.
 """
 
 from __future__ import annotations
 
+import re
 from functools import cache
 from importlib.resources import files
 from itertools import dropwhile
@@ -33,9 +35,11 @@ _TEXTS = {
 
 def load(name: str) -> str:
     """Return the text of `name`.sql, from whichever folder has it."""
-    if name not in _TEXTS:
-        raise FileNotFoundError(f"tenantfair has no SQL file {name}.sql")
-    return _TEXTS[name]
+    file, plus, _ = name.partition("+")
+    if file not in _TEXTS:
+        raise FileNotFoundError(f"tenantfair has no SQL file {file}.sql")
+    text = re.sub(r"\{\{ (\w+) \}\}", lambda part: statement(part[1] + plus), _TEXTS[file])
+    return re.sub(r"\{\+(.*?)\+\}", r"\1" if plus else "", text)
 
 
 @cache
@@ -51,7 +55,7 @@ def is_packaged(text: str) -> bool:
 
 @cache
 def _statements() -> frozenset[str]:
-    return frozenset(map(statement, _TEXTS))
+    return frozenset(statement(name + plus) for name in _TEXTS for plus in ("", "+"))
 
 
 def install(name: str) -> str:

@@ -141,6 +141,12 @@ INSTALLED_BY: Final = {
         "tenantfair_admitted_since.v1",
         "tenantfair_admission_since.v1",
         "tenantfair_admissible_head.v1",
+        "tenantfair_pass_keys.v1",
+        "tenantfair_serial_run_changed.v1",
+        "tenantfair_hold_ended.v1",
+        "tenantfair_handovers.v1",
+        "tenantfair_retry_handovers.v1",
+        "tenantfair_keep_keys.v1",
     ),
     "0017_functions_fits_0013": (
         "tenantfair_follow_up.v2",
@@ -164,6 +170,10 @@ INSTALLED_BY: Final = {
         "tenantfair_admission.v3",
         "tenantfair_queued_candidates.v3",
         "tenantfair_pick_runs.v3",
+        "tenantfair_fold.v4",
+        "tenantfair_run_changed.v3",
+        "tenantfair_run_inserted.v4",
+        "tenantfair_shipment_guard.v2",
     ),
 }
 

@@ -15,6 +15,7 @@ from tenantfair.worker.ahead import ClaimAhead
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.config import worker_log
 from tenantfair.worker.databases import Databases, DatabaseState
+from tenantfair.worker.helpers import Helpers
 from tenantfair.worker.leases import HeldLeases
 from tenantfair.worker.marks import Marks
 from tenantfair.worker.system.watchdog import Watchdog
@@ -42,6 +43,8 @@ class Context:
         self.ahead = ClaimAhead(config.most_ahead, state.threads)
         self.marks = Marks(config, state.connections)
         self.activity = Activity()
+        # The threads in which the project's receivers hear of poisoned and expired runs.
+        self.announcements = Helpers(config, state.connections)
         # When the main thread last looked after these services.
         self.supervised_at = time.monotonic()
 

@@ -60,6 +60,11 @@ class Helpers:
             for lane in self._lanes.values():
                 self._staff(lane)
 
+    def wait(self, seconds: float) -> None:
+        """Wait until all calls have ended, for `seconds` at most."""
+        with self._changed:
+            self._changed.wait_for(lambda: not any(lane.threads for lane in self._lanes.values()), seconds)
+
     def cancel(self) -> None:
         """Forget the calls that have not begun."""
         with self._changed:
@@ -91,6 +96,7 @@ class Helpers:
             if self._changed.wait_for(lambda: lane.calls, _LINGER_SECONDS):
                 return lane.calls.popleft()
             lane.threads -= 1
+            self._changed.notify_all()
             return None
 
     @contextmanager

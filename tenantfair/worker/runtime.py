@@ -66,6 +66,7 @@ class Runtime:
         """Restart the watchdog if it has died, and note whether the database is healthy."""
         self.context.supervised_at = time.monotonic()
         self._check_watchdog()
+        self.context.announcements.relieve()
         if self.is_healthy:
             self.context.state.healthy_at = time.monotonic()
 
@@ -117,6 +118,7 @@ class Runtime:
         deadline = time.monotonic() + seconds
         for service in self._services:
             service.join(deadline - time.monotonic())
+        self.context.announcements.wait(deadline - time.monotonic())
         return not any(service.is_alive for service in self._services if not service.may_be_abandoned)
 
     def finish(self, *, is_clean: bool) -> None:

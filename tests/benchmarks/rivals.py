@@ -79,6 +79,16 @@ def queries(bench):
         yield ratio("one-query tasks, default settings", ours, name, theirs, "runs/s", at_least=target)
 
 
+def locks(bench):
+    clients = bench.quick_start(), bench.rival("procrastinate", BENCH_REMEDY="1")
+    for what, enqueue, runs in (("one key", "enqueue_keyed", 200), ("100 keys", "enqueue_many_keys", 1000)):
+        sides = (
+            partial(workers.measure_drain, bench, each, enqueue, runs, fairness.THREADS) for each in clients
+        )
+        ours, theirs = bench.alternate(*sides, rounds=3, warm_up=False)
+        yield ratio(f"no-op runs with {what}", ours, "procrastinate's lock", theirs, "runs/s", at_least=1)
+
+
 def throughput(bench):
     ours = bench.ours()
     # The slower products get fewer runs, so that each drain takes a few seconds.
@@ -165,6 +175,7 @@ WORKLOADS = {
     "fairness": lambda bench: fairness.compare(bench, start_redis(bench)),
     "queries": queries,
     "ageing": ageing.beside_procrastinate,
+    "locks": locks,
     "shapes": shapes,
     "throughput": throughput,
     "sharing": sharing,

@@ -205,6 +205,21 @@ def batch(bench):
         yield ratio(f"memory to {what} {many:,} members", [more], f"{some:,}", [less], "MB", at_most=1.3)
 
 
+def keys(bench):
+    long, short = bench.ours(), bench.ours()
+    for client, length in ((long, bench.size(100_000)), (short, 10)):
+        client.enqueue_keyed(length)
+        client.prepare()
+    behind_many, behind_few = bench.alternate(long.time_handovers, short.time_handovers)
+    yield ratio(
+        f"passing a key on, {bench.size(100_000):,} runs behind",
+        behind_many,
+        "10 behind",
+        behind_few,
+        at_most=1.1,
+    )
+
+
 def clients(bench):
     def together(claimers):
         for client in claimers:
@@ -336,6 +351,6 @@ def isolation(bench):
 
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, depth, options, priority, clients, snapshot)
-_WRITES = (writes, request, cancel, batch)
+_WRITES = (writes, request, cancel, batch, keys)
 _WORKERS = (worker, fleet, connections, limits, memory, crash, pool, idle, isolation)
 WORKLOADS = {each.__name__: each for each in (noise, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}

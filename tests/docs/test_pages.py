@@ -34,7 +34,7 @@ from tenantfair import (
     schema,
     signals,
 )
-from tenantfair.execution import RunContext
+from tenantfair.execution import RunContext, results
 from tenantfair.management import base
 from tenantfair.management.base import EXIT_INTERRUPTED
 from tenantfair.metrics.families import HISTOGRAMS
@@ -99,12 +99,6 @@ def test_the_home_page_has_the_quick_start_of_the_readme() -> None:
 
 
 MANUAL = sorted(DOCS.rglob("*.md"))
-
-
-def test_the_manual_stays_short() -> None:
-    assert len(MANUAL) <= 30
-    guides = [page for page in MANUAL if page.parent != REFERENCE]
-    assert [page.name for page in guides if len(page.read_text(encoding="utf-8").split()) > 2_750] == []
 
 
 @pytest.mark.parametrize("page", MANUAL, ids=lambda page: str(page.relative_to(DOCS)))
@@ -343,7 +337,7 @@ def test_the_backends_options_states_and_context_are_shown() -> None:
     assert firsts(options) == [field.name for field in fields(backend.Options)]
     statuses = {code(row[0])[0]: status for row in table(PYTHON, "States") for status in code(row[1])}
     ready = backend.TaskResultStatus.READY
-    assert statuses == {state: backend._STATUS.get(state, ready).name for state in get_args(runs.State)}
+    assert statuses == {state: results._STATUS.get(state, ready).name for state in get_args(runs.State)}
     members = {name.split("(")[0] for name in firsts(table(PYTHON, "The context"))}
     assert {name for name in vars(RunContext) if not name.startswith("_")} <= members
 

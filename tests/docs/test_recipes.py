@@ -5,6 +5,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
@@ -13,11 +14,13 @@ from django.core.checks import run_checks
 
 from tenantfair import policy, runs
 from tenantfair.claim import claim_due
+from tenantfair.models import Run
 from tenantfair.tenants import tenant
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
 from tests.docs.test_examples import Page
 from tests.support.docs_pages import DOCS, blocks
+from tests.support.factories import LONG_AGO
 from tests.support.tasks import add
 from tests.support.worker_parts import until
 
@@ -67,32 +70,28 @@ def test_a_plan_applies_before_any_worker_and_to_queued_runs(recipes):
     assert policy.inspect("acme").weight == 2
 
 
+def test_a_named_step_is_not_repeated_by_a_retry(recipes):
+    recipe = sys.modules["shop.steps"]
+    recipe.charge, recipe.ship = Mock(return_value="P-1"), Mock(side_effect=[ConnectionError, "S-1"])
+    result = recipe.fulfil.using(tenant="acme").enqueue(7)
+    drain(now="1m")
+    assert (runs.get(result.id).result, recipe.charge.call_count) == ("S-1", 1)
+    recipe.ship.assert_called_with(7, "P-1")
+
+
 @pytest.mark.django_db(transaction=True)
-def test_runs_that_wait_for_an_object_hold_no_thread_and_all_happen(recipes):
-    recipe, release, uploaded = sys.modules["shop.calendars"], threading.Event(), []
-
-    def upload(calendar_id, event):
-        uploaded.append(event)
-        if event == "first":
-            release.wait()
-
-    recipe.upload = upload
-    add_event = recipe.add_event.using(tenant="acme")
-    with two_threads(release):
-        add_event.enqueue(1, "first")
-        until(lambda: uploaded, "the first run has the lock")
-        waiting = [add_event.enqueue(1, event).id for event in ("second", "third")]
-        until(lambda: all(runs.get(each).started_at for each in waiting), "both have tried the lock")
-
-        runs.wait(add_event.enqueue(2, "other calendar").id, timeout="20s")
-        runs.wait(add_event.using(tenant="globex").enqueue(1, "other tenant").id, timeout="20s")
-        assert uploaded == ["first", "other calendar", "other tenant"]
-
-        release.set()
-        assert [runs.wait(each, timeout="20s").state for each in waiting] == ["completed"] * 2
-
-    assert sorted(uploaded[3:]) == ["second", "third"]
-    assert [runs.get(each).failures for each in waiting] == [0, 0]
+def test_the_application_hears_of_each_kind_of_end(recipes):
+    recipe, ends = sys.modules["shop.ends"], {}
+    recipe.record_end = lambda run_ids, end: ends.update(dict.fromkeys(map(str, run_ids), end))
+    options = {"failed": {"args": [None]}, "expired": {"expires": LONG_AGO}}
+    ids = {
+        end: str(runs.enqueue(add, tenant_id="acme", retry_limit=0, **{"args": [1]} | options.get(end, {})))
+        for end in ("completed", "failed", "poisoned", "expired", "cancelled")
+    }
+    Run.objects.filter(run_id=ids["poisoned"]).update(claim_attempts=99)
+    runs.cancel(ids["cancelled"])
+    drain()
+    assert ends == {run_id: end for end, run_id in ids.items()}
 
 
 @pytest.mark.django_db(transaction=True)

@@ -4,13 +4,15 @@ import pytest
 from django.db import connection, connections, transaction
 from django.db.models.functions import Now
 
-from tenantfair import claim, policy
+from tenantfair import claim, policy, runs
 from tenantfair.models import Run
+from tenantfair.testing import drain
 from tests.install.sites import running_site, without_additions
 from tests.support.db.domains import migrate, scratch_alias
 from tests.support.db.snapshot import dump
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread, until_someone_waits_for
 from tests.support.releases import LAST_RELEASE, LAST_SITE
+from tests.support.tasks import echo
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
@@ -50,6 +52,10 @@ def test_it_reads_and_finishes_what_todays_code_has_left(old, new):
     sent = new("populate")
 
     released = old("read_back")
+    # It shows no progress of an attempt that has ended.
+    released["progress"] = [
+        each if each["done"] else {"state": each["state"]} for each in released["progress"]
+    ]
     assert without_additions(new("read_back"), released) == released
     assert old("open_the_admin") == [200]
     old("serve_requests")
@@ -72,6 +78,38 @@ def test_its_workers_serve_a_limited_queue_and_keep_its_limit(old, new, alias):
     assert sorted(run.tenant_id for run in rows.filter(status="completed")) == ["a", "a", "b"]
 
 
+def test_its_workers_keep_the_order_of_a_serial_key(old, alias):
+    rows = Run.objects.using(alias).filter(serial_key="k")
+    for priority in range(5):
+        rows.create(
+            tenant_id="a",
+            task_path=f"{LAST_SITE}.echo",
+            args=[1],
+            serial_key="k",
+            status="waiting",
+            priority=priority,
+        )
+
+    old("succeed", "tenantfair_worker --batch")
+
+    assert [(run.status, run.priority) for run in rows.order_by("finished_at")] == [
+        ("completed", n) for n in range(5)
+    ]
+    old("succeed", "tenantfair_doctor")
+
+
+def test_a_data_migration_that_depends_on_the_last_release_can_still_enqueue(alias):
+    migrate(alias, "0015")
+    new = runs.NewRun(task=echo, tenant_id="a")
+
+    runs.enqueue(echo, tenant_id="a", using=alias)
+    runs.enqueue(echo, tenant_id="a", unique_key="u", using=alias)
+    runs.enqueue_many([new, new], using=alias)
+
+    migrate(alias)
+    assert len(drain(using=alias)) == 4
+
+
 def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, new):
     sent = old("populate")
 
@@ -83,6 +121,7 @@ def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, n
 def test_a_poll_that_waits_for_the_reverse_of_a_migration_succeeds(alias):
     migrate(alias)
     policy.synchronize(using=alias)
+    migrate(alias, "0017")
     Run.objects.using(alias).create(tenant_id="a", task_path="shop.task", wake_at=Now())
     connection.ensure_connection()
 

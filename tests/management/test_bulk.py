@@ -167,7 +167,7 @@ def test_with_many_databases_it_works_on_the_tenants_database_or_on_each(command
         ("queued", "2 runs: 1 due, 1 retrying"),
         ("scheduled", "2 runs: 1 scheduled, 1 retrying"),
         ("retrying", "2 runs: 2 retrying"),
-        ("waiting", "1 run: 1 waiting for a signal"),
+        ("waiting", "1 run: 1 waiting for a signal or a key"),
         ("retrying --state due", "4 runs: 2 due, 2 retrying"),
     ],
 )

@@ -131,6 +131,16 @@ CREATE TABLE tenantfair_failurebucket (
 );
 
 
+CREATE TABLE tenantfair_handover (
+    scope_key text COLLATE "C" NOT NULL,
+    serial_key text COLLATE "C" NOT NULL,
+    not_before timestamp with time zone DEFAULT '-infinity'::timestamp with time zone NOT NULL,
+    run_id uuid,
+    claim_token uuid
+) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
+CREATE INDEX tenantfair_handover_key ON tenantfair_handover USING btree (scope_key, serial_key, not_before);
+
+
 CREATE TABLE tenantfair_nudge (
     ring_position bigint NOT NULL,
     scope_key text COLLATE "C" NOT NULL,
@@ -181,6 +191,7 @@ CREATE INDEX tenantfair_partition_pause_end ON tenantfair_partition USING btree 
 CREATE INDEX tenantfair_partition_paused ON tenantfair_partition USING btree (scope_key) WHERE paused;
 CREATE INDEX tenantfair_partition_turns ON tenantfair_partition USING btree (group_key, jsonb_path_query_first(queue_turns, '$.*?(!(@ < $.*))'::jsonpath)) WHERE (queue_turns IS NOT NULL);
 CREATE TRIGGER tenantfair_drop_pause_end BEFORE UPDATE OF paused, moved_to ON tenantfair_partition FOR EACH ROW WHEN (((new.paused_until = old.paused_until) AND (NOT ((old.moving_from IS NOT NULL) AND (num_nonnulls(new.moving_from, new.moved_to) = 0))))) EXECUTE FUNCTION tenantfair_drop_pause_end();
+CREATE TRIGGER tenantfair_hold_ended AFTER UPDATE OF moved_to, moving_from ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) = 0))) EXECUTE FUNCTION tenantfair_hold_ended();
 CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'own_pause', 'group_key', 'max_backlog');
 CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key, new.max_backlog) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog');
 CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
@@ -208,7 +219,8 @@ END NOT NULL,
     failed bigint,
     cancelled bigint,
     cancels boolean,
-    adds_to integer
+    adds_to integer,
+    serial_key text COLLATE "C"
 ) WITH (autovacuum_analyze_threshold=2147483647, autovacuum_vacuum_cost_delay=0, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
 CREATE INDEX tenantfair_pending_xid ON tenantfair_pending USING btree (xid, scope_key, place);
 CREATE CONSTRAINT TRIGGER tenantfair_pending_fold AFTER INSERT ON tenantfair_pending DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN (new.opens) EXECUTE FUNCTION tenantfair_pending_fold();
@@ -377,6 +389,10 @@ CREATE TABLE tenantfair_run (
     debounce_key text COLLATE "C",
     paused_due_at timestamp with time zone,
     past_failures integer,
+    serial_key text COLLATE "C",
+    key_held_since timestamp with time zone,
+    wait_until timestamp with time zone,
+    last_progress jsonb,
     CONSTRAINT tenantfair_run_shape CHECK (tenantfair_run_shape(tenant_id, status, wake_at, claim_token, claimed_at, tenant_admitted_at, poisoned_at, poison_reason, finished_at, claim_attempts, claim_abandons, failures, checkpoint_seq, retry_limit)),
     CONSTRAINT tenantfair_run_pkey PRIMARY KEY (id) WITH (fillfactor=50),
     CONSTRAINT tenantfair_run_run_id_key UNIQUE (run_id) WITH (fillfactor=50)
@@ -401,6 +417,7 @@ CREATE INDEX tenantfair_run_queued ON tenantfair_run USING btree (scope_key, wak
 CREATE INDEX tenantfair_run_ready ON tenantfair_run USING btree (scope_key, wake_at, id) WHERE ((tenant_admitted_at IS NOT NULL) AND (wake_at IS NOT NULL));
 CREATE INDEX tenantfair_run_repeating ON tenantfair_run USING btree (scope_key, id) WHERE (((failures > (COALESCE(past_failures, 0) + 3)) OR (claim_abandons > 0)) AND (poisoned_at IS NULL) AND (status = 'running'::text));
 CREATE INDEX tenantfair_run_scope_failures ON tenantfair_run USING btree (scope_key, COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
+CREATE INDEX tenantfair_run_serial ON tenantfair_run USING btree (scope_key, serial_key, key_held_since, enqueued_at, id) WHERE ((finished_at IS NULL) AND (serial_key IS NOT NULL));
 CREATE INDEX tenantfair_run_task_failures ON tenantfair_run USING btree ("left"(task_path, 255), COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
 CREATE UNIQUE INDEX tenantfair_run_unique_key ON tenantfair_run USING btree (unique_key, scope_key, task_path) WHERE ((finished_at IS NULL) AND (unique_key IS NOT NULL));
 CREATE INDEX tenantfair_run_unsuccessful ON tenantfair_run USING btree (scope_key, status, id) WHERE (status = ANY (ARRAY['failed'::text, 'cancelled'::text]));
@@ -413,6 +430,7 @@ CREATE TRIGGER tenantfair_run_truncate_guard AFTER TRUNCATE ON tenantfair_run FO
 CREATE TRIGGER tenantfair_run_truncated AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_run_updated AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.finished_at IS NULL) <> (old.finished_at IS NULL)) OR (new.tenant_id IS DISTINCT FROM old.tenant_id) OR (COALESCE(old.batch_stage, new.batch_stage) IS NOT NULL))) EXECUTE FUNCTION tenantfair_run_updated();
 CREATE TRIGGER tenantfair_run_updated_end AFTER UPDATE OF finished_at ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_updated();
+CREATE TRIGGER tenantfair_serial_run_changed AFTER DELETE OR UPDATE OF status, key_held_since ON tenantfair_run FOR EACH ROW WHEN ((old.serial_key IS NOT NULL)) EXECUTE FUNCTION tenantfair_serial_run_changed();
 
 
 CREATE TABLE tenantfair_schedule (
@@ -1683,7 +1701,7 @@ END
 $$;
 
 
--- From tenantfair/sql/schema/tenantfair_fold.v3.sql
+-- From tenantfair/sql/schema/tenantfair_fold.v4.sql
 CREATE FUNCTION tenantfair_fold()
     RETURNS void
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
@@ -1708,8 +1726,10 @@ DECLARE
     v_note   record;
     v_taken  tenantfair_pending;
     v_batch_notes  tenantfair_pending[];
-    v_batch_scopes text[];
+    v_key_notes    tenantfair_pending[];
+    v_must_lock    text[];
     v_count  integer := 0;
+    v_passed integer;
     v_now    timestamptz;
     v_marker text;
 BEGIN
@@ -1746,7 +1766,10 @@ BEGIN
         v_due[v_count] := least(v_due[v_count], v_taken.due_at);
         IF v_taken.batch_id IS NOT NULL THEN
             v_batch_notes := pg_catalog.array_append(v_batch_notes, v_taken);
-            v_batch_scopes[v_count] := v_taken.scope_key;
+            v_must_lock[v_count] := v_taken.scope_key;
+        ELSIF v_taken.serial_key IS NOT NULL THEN
+            v_key_notes := pg_catalog.array_append(v_key_notes, v_taken);
+            v_must_lock[v_count] := v_taken.scope_key;
         END IF;
     END LOOP;
     IF v_count = 0 THEN
@@ -1771,12 +1794,12 @@ BEGIN
     v_sums := jsonb_object(v_scopes, v_deltas::text[]);
     v_locked := v_scopes;
     IF 0::bigint = ANY (v_deltas) THEN
-        -- A count that stays is locked only for a batch, or for a tenant that may have just joined its group. A tenant's
-        -- last finish nudges only a group that it can see, so that commit and this one must not overlap.
+        -- A count that stays is locked only for a batch, a serial key, or a tenant that may have just joined its group. A
+        -- tenant's last finish nudges only a group that it can see, so that commit and this one must not overlap.
         v_locked := ARRAY (
             SELECT note.scope_key FROM unnest(v_scopes, v_deltas) AS note (scope_key, delta)
             WHERE note.delta <> 0::bigint
-                OR note.scope_key = ANY (v_batch_scopes)
+                OR note.scope_key = ANY (v_must_lock)
                 OR (SELECT group_key FROM tenantfair_partition WHERE scope_key = note.scope_key) IS NOT NULL
         );
     END IF;
@@ -1809,6 +1832,12 @@ BEGIN
     END LOOP;
     v_marker := set_config(c_folding, '', true);
     v_now := clock_timestamp();
+
+    IF v_key_notes IS NOT NULL THEN
+        FOR v_passed IN SELECT pg_catalog.array_position(v_scopes, scope) FROM tenantfair_pass_keys(v_key_notes) AS scope LOOP
+            v_due[v_passed] := least(v_due[v_passed], v_now);
+        END LOOP;
+    END IF;
 
     -- A statement of its own, so that it sees the commits that the counts have waited for. It nudges the usual
     -- tenants and leaves the others to the loop.
@@ -2189,6 +2218,27 @@ END
 $$;
 
 
+-- From tenantfair/sql/serial/tenantfair_handovers.v1.sql
+CREATE FUNCTION tenantfair_handovers()
+    RETURNS TABLE(scope_key text,
+        serial_key text,
+        not_before timestamp with time zone,
+        run_id uuid)
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_bitmapscan=off
+    SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp
+AS $$
+BEGIN
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT'::text) THEN
+        RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    RETURN QUERY
+    SELECT open.scope_key, open.serial_key, open.not_before, open.run_id FROM tenantfair_handover AS open ORDER BY 1;
+END
+$$;
+
+
 -- From tenantfair/sql/schema/tenantfair_has_batches.v1.sql
 CREATE FUNCTION tenantfair_has_batches()
     RETURNS boolean
@@ -2229,6 +2279,22 @@ BEGIN
         SELECT FROM tenantfair_backlogs(ARRAY[p_scope_key], p_default)
         WHERE unfinished >= quota::bigint OR other IS NOT NULL
     );
+END
+$$;
+
+
+-- From tenantfair/sql/serial/tenantfair_hold_ended.v1.sql
+CREATE FUNCTION tenantfair_hold_ended()
+    RETURNS trigger
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET search_path=<schema>, pg_temp
+AS $$
+BEGIN
+    IF TG_RELID <> 'tenantfair_partition'::regclass::oid THEN
+        RAISE EXCEPTION '% fires for tenantfair_partition alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    INSERT INTO tenantfair_pending (scope_key, delta, due_at, serial_key) VALUES (NEW.scope_key, 0, 'infinity', '');
+    RETURN NULL;
 END
 $$;
 
@@ -2441,6 +2507,30 @@ BEGIN
                 END
         )
     );
+END
+$$;
+
+
+-- From tenantfair/sql/serial/tenantfair_keep_keys.v1.sql
+CREATE FUNCTION tenantfair_keep_keys(p_tokens uuid[], p_are_executing boolean)
+    RETURNS void
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET search_path=<schema>, pg_temp
+AS $$
+DECLARE
+    v_rows tid[];
+BEGIN
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'UPDATE'::text) THEN
+        RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    v_rows := ARRAY (SELECT ctid FROM tenantfair_handover WHERE claim_token = ANY (p_tokens) FOR UPDATE SKIP LOCKED);
+    IF p_are_executing THEN
+        UPDATE tenantfair_handover SET not_before = clock_timestamp() + (statement_timestamp() - tenantfair_expired_before())
+        WHERE ctid = ANY (v_rows);
+    ELSE
+        -- A key for which a run waits has another row, which is due.
+        DELETE FROM tenantfair_handover WHERE ctid = ANY (v_rows);
+    END IF;
 END
 $$;
 
@@ -3497,6 +3587,70 @@ END
 $$;
 
 
+-- From tenantfair/sql/serial/tenantfair_pass_keys.v1.sql
+CREATE FUNCTION tenantfair_pass_keys(p_notes tenantfair_pending[])
+    RETURNS SETOF text
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+    SET search_path=<schema>, pg_temp
+AS $$
+DECLARE
+    c_now CONSTANT timestamptz := clock_timestamp();
+    -- Further keys are left to the workers, so that the counts are not locked for long.
+    v_left  integer := 1000;
+    v_scope text;
+    v_key   text;
+    v_first bigint;
+    v_holds boolean;
+BEGIN
+    FOR v_scope, v_key IN SELECT DISTINCT scope_key, serial_key FROM pg_catalog.unnest(p_notes) LOOP
+        -- Earlier runs of a moving tenant may be on the other database. The end of the hold notes all its keys.
+        PERFORM FROM tenantfair_partition WHERE scope_key = v_scope AND coalesce(moved_to, moving_from) IS NOT NULL;
+        CONTINUE WHEN FOUND;
+        v_left := v_left - 1;
+        IF v_key = ''::text THEN
+            INSERT INTO tenantfair_handover (scope_key, serial_key)
+            SELECT DISTINCT scope_key, serial_key FROM tenantfair_run
+            WHERE scope_key = v_scope AND serial_key > ''::text AND finished_at IS NULL;
+            CONTINUE;
+        ELSIF v_left < 0 THEN
+            INSERT INTO tenantfair_handover (scope_key, serial_key) VALUES (v_scope, v_key);
+            CONTINUE;
+        END IF;
+
+        SELECT id, key_held_since IS NOT NULL INTO v_first, v_holds FROM tenantfair_run
+        WHERE scope_key = v_scope AND serial_key = v_key AND finished_at IS NULL
+        ORDER BY key_held_since, enqueued_at, id LIMIT 1;
+        CONTINUE WHEN NOT FOUND;
+
+        IF v_holds THEN
+            -- A run that is forwarded late may bring a key that is held here already. It has the higher id.
+            FOR v_first IN
+                SELECT id FROM tenantfair_run
+                WHERE scope_key = v_scope AND serial_key = v_key AND finished_at IS NULL AND key_held_since IS NOT NULL
+                ORDER BY id + 0::bigint OFFSET 1
+            LOOP
+                UPDATE tenantfair_run SET key_held_since = NULL WHERE id = v_first AND claim_token IS NULL;
+            END LOOP;
+            CONTINUE;
+        END IF;
+
+        -- A wait for the run could deadlock with cancel(), which locks the run before the count.
+        UPDATE tenantfair_run
+        SET status = 'running', wake_at = least(enqueued_at, c_now), key_held_since = c_now, updated_at = c_now
+        WHERE id = (SELECT id FROM tenantfair_run WHERE id = v_first FOR NO KEY UPDATE SKIP LOCKED)
+            AND NOT EXISTS (
+                SELECT FROM tenantfair_handover WHERE scope_key = v_scope AND serial_key = v_key AND not_before > c_now
+            );
+        IF NOT FOUND THEN
+            INSERT INTO tenantfair_handover (scope_key, serial_key) VALUES (v_scope, v_key);
+        ELSE
+            RETURN NEXT v_scope;
+        END IF;
+    END LOOP;
+END
+$$;
+
+
 -- From tenantfair/sql/pausing/tenantfair_aside.v1.sql
 CREATE FUNCTION tenantfair_paused_since(p_run_id uuid, p_due_at timestamp with time zone)
     RETURNS timestamp with time zone
@@ -4281,6 +4435,34 @@ AS $$
 $$;
 
 
+-- From tenantfair/sql/serial/tenantfair_retry_handovers.v1.sql
+CREATE FUNCTION tenantfair_retry_handovers(p_scope_key text, p_keys text[], p_now timestamp with time zone)
+    RETURNS void
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_bitmapscan=off
+    SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp
+AS $$
+BEGIN
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'UPDATE'::text) THEN
+        RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    DELETE FROM tenantfair_handover WHERE ctid = ANY (ARRAY (
+        SELECT ctid FROM tenantfair_handover
+        WHERE scope_key = p_scope_key AND serial_key = ANY (p_keys) AND not_before <= p_now
+        FOR UPDATE SKIP LOCKED
+    ));
+    INSERT INTO tenantfair_pending (scope_key, delta, due_at, serial_key)
+    SELECT p_scope_key, 0, 'infinity', taken.serial_key FROM pg_catalog.unnest(p_keys) AS taken (serial_key)
+    -- A note would bring a removed tenant back.
+    WHERE (
+        SELECT true FROM tenantfair_run AS run
+        WHERE run.scope_key = p_scope_key AND run.serial_key = taken.serial_key AND run.finished_at IS NULL LIMIT 1
+    );
+END
+$$;
+
+
 -- From tenantfair/sql/batches/tenantfair_batch_notes.v1.sql
 CREATE FUNCTION tenantfair_review_batch(p_batch_id uuid, p_adds_to integer)
     RETURNS void
@@ -4327,6 +4509,7 @@ BEGIN
         RAISE EXCEPTION '% fires for tenantfair_schedule alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
     TRUNCATE tenantfair_nudge, tenantfair_alarm, tenantfair_cursor, tenantfair_roster;
+    DELETE FROM tenantfair_handover;
     -- A restore may follow. The next sweep then opens the eras of the restored rows.
     DELETE FROM tenantfair_era WHERE newest > 0;
     PERFORM set_config('tenantfair.era_' || 'tenantfair_era'::regclass::oid::text, '', true);
@@ -4407,7 +4590,7 @@ END
 $$;
 
 
--- From tenantfair/sql/parking/tenantfair_nudges.v2.sql
+-- From tenantfair/sql/parking/tenantfair_run_changed.v3.sql
 CREATE FUNCTION tenantfair_run_changed()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
@@ -4418,8 +4601,8 @@ BEGIN
     IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
-    IF OLD.finished_at IS NOT NULL THEN
-        -- The fold sees a revived run.
+    IF OLD.finished_at IS NOT NULL OR OLD.serial_key IS NOT NULL AND OLD.key_held_since IS NULL THEN
+        -- The fold sees a revived run, and nudges a tenant once for all the keys that it passes on.
         RETURN NULL;
     END IF;
     INSERT INTO tenantfair_nudge (ring_position, scope_key)
@@ -4459,7 +4642,7 @@ END
 $$;
 
 
--- From tenantfair/sql/schema/tenantfair_run_inserted.v3.sql
+-- From tenantfair/sql/schema/tenantfair_run_inserted.v4.sql
 CREATE FUNCTION tenantfair_run_inserted()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
@@ -4476,7 +4659,8 @@ BEGIN
     IF NOT EXISTS (SELECT FROM new_runs OFFSET 1) THEN
         INSERT INTO tenantfair_pending (scope_key, delta, due_at)
         SELECT scope_key, 1, coalesce(wake_at, '-infinity') FROM new_runs
-        WHERE finished_at IS NULL AND batch_stage IS NULL AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''));
+        WHERE finished_at IS NULL AND batch_stage IS NULL AND serial_key IS NULL
+            AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''));
         IF FOUND THEN
             RETURN NULL;
         END IF;
@@ -4485,13 +4669,15 @@ BEGIN
         SELECT
             scope_key,
             count(*) FILTER (WHERE finished_at IS NULL) AS unfinished,
-            min(coalesce(wake_at, '-infinity')) FILTER (WHERE finished_at IS NULL) AS due_at,
-            CASE WHEN batch_stage IS NOT NULL THEN batch_id END AS member_of
+            min(coalesce(wake_at, CASE WHEN serial_key IS NULL THEN '-infinity' ELSE 'infinity' END::timestamptz))
+                FILTER (WHERE finished_at IS NULL) AS due_at,
+            CASE WHEN batch_stage IS NOT NULL THEN batch_id END AS member_of,
+            serial_key
         FROM new_runs
-        GROUP BY scope_key, member_of
+        GROUP BY scope_key, member_of, serial_key
     ),
     noted AS (
-        INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id)
+        INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id, serial_key)
         SELECT * FROM inserted WHERE unfinished > 0::bigint AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''))
     )
     SELECT true INTO v_is_misnamed FROM inserted WHERE NOT tenantfair_tenant_is_well_formed(nullif(scope_key, ''));
@@ -4868,6 +5054,50 @@ END
 $$;
 
 
+-- From tenantfair/sql/serial/tenantfair_serial_run_changed.v1.sql
+CREATE FUNCTION tenantfair_serial_run_changed()
+    RETURNS trigger
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_bitmapscan=off
+    SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp
+AS $$
+BEGIN
+    IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
+        RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    IF TG_OP = 'UPDATE'::text AND NEW.finished_at IS NULL THEN
+        -- A retry, a signal and an interrupt all queue the run.
+        IF OLD.finished_at IS NOT NULL OR NEW.key_held_since IS NULL AND NEW.status = 'running'::text THEN
+            UPDATE tenantfair_run
+            SET
+                status = 'waiting', key_held_since = NULL, wake_at = NULL, tenant_admitted_at = NULL, poisoned_at = NULL,
+                poison_reason = NULL
+            WHERE id = NEW.id;
+        END IF;
+        IF OLD.finished_at IS NULL THEN
+            RETURN NULL;
+        END IF;
+    ELSIF OLD.finished_at IS NOT NULL THEN
+        RETURN NULL;
+    -- A run that its worker has found expired is cancelled too, but has no start.
+    ELSIF OLD.claim_token IS NOT NULL
+        AND (TG_OP = 'DELETE'::text OR NEW.status = 'cancelled'::text AND NEW.started_at IS NOT NULL)
+    THEN
+        -- The task goes on for a while, so its lease goes on here.
+        INSERT INTO tenantfair_handover (scope_key, serial_key, not_before, run_id, claim_token)
+        VALUES (
+            OLD.scope_key, OLD.serial_key, OLD.claimed_at + (statement_timestamp() - tenantfair_expired_before()),
+            OLD.run_id, OLD.claim_token
+        );
+    END IF;
+    INSERT INTO tenantfair_pending (scope_key, delta, due_at, serial_key)
+    VALUES (OLD.scope_key, 0, 'infinity', OLD.serial_key);
+    RETURN NULL;
+END
+$$;
+
+
 -- From tenantfair/sql/pausing/tenantfair_aside.v1.sql
 CREATE FUNCTION tenantfair_set_aside(p_run_id uuid, p_due_at timestamp with time zone, p_work_class text)
     RETURNS boolean
@@ -4935,7 +5165,7 @@ END
 $$;
 
 
--- From tenantfair/sql/moving/tenantfair_shipment_guard.v1.sql
+-- From tenantfair/sql/moving/tenantfair_shipment_guard.v2.sql
 CREATE FUNCTION tenantfair_shipment_guard()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
@@ -4949,10 +5179,11 @@ BEGIN
     END IF;
     IF NEW.move_state #> '{batch,runs}' IS DISTINCT FROM OLD.move_state #> '{batch,runs}' THEN
         IF (
-            SELECT bool_or(batch_id IS NOT NULL) FROM tenantfair_run
+            SELECT bool_or(batch_id IS NOT NULL OR serial_key IS NOT NULL AND NOT NEW.move_state -> 'batch' ? 'has_keys')
+            FROM tenantfair_run
             WHERE id = ANY (ARRAY (SELECT jsonb_array_elements_text(NEW.move_state #> '{batch,runs}')::bigint))
         ) THEN
-            RAISE EXCEPTION 'this version cannot move the runs of a batch; they wait for a later one'
+            RAISE EXCEPTION 'this version cannot move the runs of a batch or of a serial key; they wait for a later one'
                 USING ERRCODE = 'integrity_constraint_violation';
         END IF;
     END IF;

@@ -268,12 +268,14 @@ def test_every_statement_of_a_migration_can_be_taken_back() -> None:
 
 def test_every_other_file_is_loaded_by_name_somewhere() -> None:
     source = "\n".join(
-        path.read_text(encoding="utf-8") for path in Path(tenantfair.__file__).parent.rglob("*.py")
+        path.read_text(encoding="utf-8")
+        for path in Path(tenantfair.__file__).parent.rglob("*")
+        if path.suffix in {".py", ".sql"}
     )
 
     for name in sql_files():
         if not is_versioned(name) and not is_reverse(name):
-            assert f'"{name}"' in source, name
+            assert f'"{name}"' in source or f"{{{{ {name} }}}}" in source, name
 
 
 def test_functions_replace_and_never_drop() -> None:

@@ -80,6 +80,7 @@ def test_a_role_without_grants_is_refused_as_documented_or_writes_nothing(cursor
         "uuid": batch_id,
         "uuid[]": f"{{{batch_id}}}",
         "jsonb": "[]",
+        "timestamp with time zone": "infinity",
     }
     refused = set()
     cursor.execute("SET ROLE tf_stranger")

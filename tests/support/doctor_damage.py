@@ -73,6 +73,9 @@ BROKEN = [
     Broken("count_too_high", (FINISH_ALL + " WHERE tenant_id = 'zeta'",), True),
     Broken("notes_left", ("INSERT INTO tenantfair_pending VALUES ('700', true, 'acme', 1)",), True),
     Broken("batch_miscounted", (change("batch_id = run_id, batch_stage = 0", QUEUED),), True),
+    Broken(
+        "serial_key_broken", (change("serial_key = 'k', status = 'waiting', wake_at = NULL", QUEUED),), True
+    ),
     # The ring
     Broken("partition_missing", (write("tenant_id", "'new'"),), True),
     Broken("partition_missing", ("DELETE FROM tenantfair_partition WHERE scope_key = 'acme'",), True),

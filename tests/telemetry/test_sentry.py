@@ -15,8 +15,8 @@ from sentry_sdk.transport import Transport
 from tenantfair.claim.records import Poisoned
 from tenantfair.contrib.sentry import TenantFairIntegration
 from tenantfair.execution import execute
+from tenantfair.execution.poisoned import report_poisoned
 from tenantfair.runs import Retry
-from tenantfair.runs.log_facts import report_poisoned
 from tests.execution.steps import lease_for
 from tests.execution.test_execute import lease_on
 from tests.telemetry import tasks

@@ -57,7 +57,8 @@ def until_shown(run_id, *report, tenant_id="acme"):
 
 def complete(run_id, gate):
     gate.set()
-    assert runs.wait(run_id, timeout=LONGEST_WAIT_SECONDS) == runs.Status(id=run_id, state="completed")
+    status = runs.wait(run_id, timeout=LONGEST_WAIT_SECONDS)
+    assert (status.state, status.total) == ("completed", 10)
 
 
 def reporting(context, *report):
@@ -84,7 +85,7 @@ def count_statements(work):
     ],
     ids=["atomic", "thread", "coroutine", "shared loop"],
 )
-def test_others_see_the_progress_until_the_outcome(task, event_loop, settings, monkeypatch):
+def test_others_see_the_progress_during_and_after_the_attempt(task, event_loop, settings, monkeypatch):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "EVENT_LOOP": event_loop}
     monkeypatch.setattr(reporter, "_BEAT_SECONDS", 3600)
     run_id, gate = start(task)
@@ -94,7 +95,7 @@ def test_others_see_the_progress_until_the_outcome(task, event_loop, settings, m
         until(lambda: not Progress.objects.exists(), "the row is deleted")
 
 
-def test_a_pause_keeps_the_progress_and_a_cancel_ends_it():
+def test_a_pause_and_a_cancel_keep_the_progress():
     run_id, gate = start(worker_tasks.report_in_thread)
     with running(worker()):
         until_shown(run_id, 3, 10, "booking")
@@ -105,7 +106,8 @@ def test_a_pause_keeps_the_progress_and_a_cancel_ends_it():
 
         runs.cancel(run_id)
         gate.set()
-        assert runs.wait(run_id, timeout=0) == runs.Status(id=run_id, state="cancelled")
+        assert runs.wait(run_id, timeout=0).state == "cancelled"
+        until_shown(run_id, 3, 10, "booking")
 
 
 @pytest.mark.slow

@@ -33,7 +33,7 @@ STATE_LABELS: Final = {
     "due": gettext_lazy("due"),
     "scheduled": gettext_lazy("scheduled"),
     "retrying": gettext_lazy("retrying"),
-    "waiting": gettext_lazy("waiting for a signal"),
+    "waiting": gettext_lazy("waiting for a signal or a key"),
     "poisoned": gettext_lazy("poisoned"),
     "completed": gettext_lazy("completed"),
     "failed": gettext_lazy("failed"),

@@ -293,6 +293,8 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
     member = explanation.run_id if explanation.subject == "batch" else None
     if member and not access.unhidden_runs.filter(run_id=member).exists():
         explanation = replace(explanation, run_id=None)
+    if explanation.in_front and not access.unhidden_runs.filter(run_id=explanation.in_front).exists():
+        explanation = replace(explanation, in_front=None)
     if explanation.limited_by in {"parent", "queue_limit"}:
         # These slots and tokens are used by several tenants, of which some may be hidden.
         explanation = replace(explanation, running=None, idle_slots=None, cap=None, next_token_at=None)

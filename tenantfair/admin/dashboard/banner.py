@@ -23,6 +23,7 @@ from tenantfair.core.display import printable, quoted
 from tenantfair.models import Batch, Lease, Partition, PeriodicTask, Policy, Queue, Run, Task, WorkerStatus
 from tenantfair.monitoring import Figures, Problem, findings
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind
+from tenantfair.runs.explanation import behind_sentence
 
 
 class Alert(NamedTuple):
@@ -198,7 +199,10 @@ def _of_failures(problem: Problem, links: Links, headline: str, detail: str) -> 
 
 def _runs_poisoned(problem: Problem, links: Links) -> Alert:
     headline = ngettext("%s run is poisoned.", "%s runs are poisoned.", int(problem.value)) % _count(problem)
-    detail = _with_tenant(_("Its task may kill its process. Fix it, then retry or cancel."), problem, links)
+    text = _("Its task may kill its process. Fix it, then retry or cancel.")
+    detail = _with_tenant(
+        f"{text} {behind_sentence(problem.behind)}" if problem.behind else text, problem, links
+    )
     url = links.runs(state="poisoned")
     return _alert(problem, headline, detail, _("Show poisoned runs"), url, _cause(problem, links))
 

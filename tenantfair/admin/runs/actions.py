@@ -440,7 +440,8 @@ def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:
         "since": filters.since and filters.since.isoformat(),
         "until": filters.until and filters.until.isoformat(),
         "run_id": filters.run_id and str(filters.run_id),
-        # Its words may be a payload, which the history must not hold.
+        # These may be payloads, which the history must not hold.
+        "serial_key": bool(filters.serial_key),
         "search": bool(filters.search and not filters.run_id),
     }
     return {name: value for name, value in values.items() if value}

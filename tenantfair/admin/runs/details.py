@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from typing import Any, Final
+from urllib.parse import urlencode
 
 from django.contrib import admin
-from django.db.models import Func, TextField
+from django.db.models import F, Func, TextField
 from django.db.models.functions import Cast, Left, Length
 from django.http import Http404
 from django.utils.html import format_html
@@ -16,9 +17,10 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import frameworks
-from tenantfair.admin.base.links import Links
+from tenantfair.admin.base.links import Links, to_object_id
 from tenantfair.admin.base.markup import (
     LONGEST_TEXT,
+    badge,
     block,
     code,
     exact_time,
@@ -33,7 +35,7 @@ from tenantfair.admin.runs.attempts import attempt_list
 from tenantfair.core.display import printable
 from tenantfair.db import Database
 from tenantfair.models import Batch, Run
-from tenantfair.runs.progress import stored_report
+from tenantfair.runs.progress import last_report
 
 PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
 
@@ -48,8 +50,8 @@ _SECTIONS: Final = (
         gettext_lazy("Details"),
         (
             *("whole_id", "batch_link", "queue_name", "priority", "backend", "unique_key", "debounce_key"),
-            *("state_shown", "pending_signals_shown", "retry_limit", "failures", "claim_attempts"),
-            *("claim_abandons", "checkpoint_seq", "workers"),
+            *("serial_key_shown", "state_shown", "pending_signals_shown", "retry_limit", "failures"),
+            *("claim_attempts", "claim_abandons", "checkpoint_seq", "workers"),
         ),
     ),
     (
@@ -72,7 +74,7 @@ def load_details(run: Run, links: Links, *, with_payload: bool) -> None:
         excerpts |= {f"{field}_start": Left(text, LONGEST_TEXT), f"{field}_length": Length(text)}
     row = Run.objects.using(run._state.db).filter(pk=run.pk)
     shows_progress = run.claimed_at and Database(row.db).value("may_read_progress")
-    progress = {"report": stored_report()} if shows_progress else {}
+    progress = {"report": last_report() if shows_progress else F("last_progress")}
     # Another framework can decode only whole values.
     framework = frameworks.owner(run.task_path) if with_payload else None
     encoded = ("args", "kwargs", "result") if framework else ()
@@ -119,6 +121,7 @@ def _is_shown(run: Run | None, name: str) -> bool:
         # A key is made from the arguments, so it needs the same permission.
         "unique_key": loaded["with_payload"] and run.unique_key,
         "debounce_key": loaded["with_payload"] and run.debounce_key,
+        "serial_key": loaded["with_payload"] and run.serial_key,
         "last_attempted_at": run.last_attempted_at not in {None, run.started_at},
         "workers": run.worker_ids,
     }
@@ -174,6 +177,10 @@ class RunDetailsMixin:
 
     @admin.display(description=gettext_lazy("state"))
     def standing(self, obj: Run) -> SafeString:
+        if obj.awaits_key:
+            return badge("waiting", _("waiting for its key"))
+        if obj.awaits_signal and vars(obj)["word"] != "due":
+            return badge("waiting", _("waiting for a signal"))
         state = state_badge(vars(obj)["word"])
         if obj.claimed_by is None:
             return state
@@ -203,6 +210,11 @@ class RunDetailsMixin:
         stage = _("after its failure") if obj.batch_stage is None else _("stage %d") % obj.batch_stage
         url = vars(obj)["links"].page(Batch, "change", str(obj.batch_id))
         return with_detail(link(code(obj.batch_id), url), stage)
+
+    @admin.display(description=gettext_lazy("serial key"))
+    def serial_key_shown(self, obj: Run) -> SafeString:
+        query = urlencode({"scope": to_object_id(obj.scope_key), "key": obj.serial_key})
+        return link(code(obj.serial_key), vars(obj)["links"].page(Run, query=query))
 
     @admin.display(description=gettext_lazy("workers"))
     def workers(self, obj: Run) -> str:

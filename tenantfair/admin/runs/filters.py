@@ -14,6 +14,7 @@ from django.conf import settings
 from django.contrib import admin
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import PAGE_VAR
+from django.core.exceptions import PermissionDenied
 from django.db.models import Case, F, Q, QuerySet, When
 from django.db.models.functions import Coalesce
 from django.db.models.lookups import EndsWith, Exact, GreaterThanOrEqual, LessThan
@@ -44,11 +45,14 @@ QUEUE: Final = "queue"
 ERROR: Final = "error"
 WORKER: Final = "worker"
 BATCH: Final = "batch"
+SERIAL_KEY: Final = "key"
 PERIOD: Final = "period"
 SINCE: Final = "since"
 UNTIL: Final = "until"
 SEARCH: Final = "q"
-PARAMETERS: Final = frozenset({STATE, SCOPE, TASK, QUEUE, ERROR, WORKER, BATCH, PERIOD, SINCE, UNTIL})
+PARAMETERS: Final = frozenset(
+    {STATE, SCOPE, TASK, QUEUE, ERROR, WORKER, BATCH, SERIAL_KEY, PERIOD, SINCE, UNTIL}
+)
 # The parameter of the link "Older runs".
 OLDER: Final = "id__lt"
 
@@ -86,6 +90,7 @@ class RunFilters:
     error: str = ""
     worker: str = ""
     batch_id: UUID | None = None
+    serial_key: str = ""
     since: datetime | None = None
     until: datetime | None = None
     search: str = ""
@@ -110,6 +115,7 @@ class RunFilters:
             error=_text(query, ERROR),
             worker=_text(query, WORKER),
             batch_id=_batch_id(_text(query, BATCH)),
+            serial_key=_text(query, SERIAL_KEY) and query.get(SERIAL_KEY, ""),
             since=max(filter(None, starts), default=None),
             until=_moment(query, UNTIL),
             search=_text(query, SEARCH),
@@ -122,6 +128,8 @@ class RunFilters:
 
     def searching(self, runs: QuerySet[Run], *, in_payload: bool) -> Self:
         """Return the filters for one user. A whole id of one of `runs` is looked up, and not searched for."""
+        if self.serial_key and not in_payload:
+            raise PermissionDenied  # a key is made from the arguments
         with suppress(ValueError):
             if runs.filter(run_id=(run_id := UUID(self.search))).exists():
                 return replace(self, run_id=run_id)
@@ -137,6 +145,7 @@ class RunFilters:
             ERROR: self.error and _is_error(self.error),
             WORKER: self.worker and Q(claimed_by=self.worker),
             BATCH: self.batch_id and Q(batch_id=self.batch_id),
+            SERIAL_KEY: self.serial_key and Q(serial_key=self.serial_key),
             SINCE: self.since and Q(GreaterThanOrEqual(RUN_TIME, self.since)),
             UNTIL: self.until and Q(LessThan(RUN_TIME, self.until)),
             SEARCH: self.search and self._is_found(),
@@ -161,6 +170,7 @@ class RunFilters:
             (_("last error"), printable(self.error)),
             (_("worker"), printable(self.worker)),
             (_("batch"), self.batch_id),
+            (_("serial key"), printable(self.serial_key)),
             (_("since"), self.since and exact_time(self.since)),
             (_("until"), self.until and exact_time(self.until)),
             (_("search"), printable(self.search)),
@@ -373,4 +383,25 @@ class WorkerFilter(_TextFilter):
     placeholder = gettext_lazy("The name of the worker")
 
 
-FILTERS: Final = (StateFilter, TimeFilter, TaskFilter, ScopeFilter, ErrorFilter, QueueFilter, WorkerFilter)
+class SerialKeyFilter(_TextFilter):
+    """One serial key. It shows once a run's page has led to it."""
+
+    title = gettext_lazy("serial key")
+    parameter_name = SERIAL_KEY
+    attribute = "serial_key"
+    placeholder = title
+
+    def has_output(self) -> bool:
+        return bool(self.typed)
+
+
+FILTERS: Final = (
+    StateFilter,
+    TimeFilter,
+    TaskFilter,
+    ScopeFilter,
+    ErrorFilter,
+    QueueFilter,
+    WorkerFilter,
+    SerialKeyFilter,
+)

@@ -41,6 +41,7 @@ from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, TASK_PREFIX, TASK_PREFIX_LENGTH
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.figures import LIVE_ROWS
+from tenantfair.runs import serial_keys
 from tenantfair.runs.searching import ERROR_CLASS, HAS_LARGE_ARGUMENTS, TRACEBACK, is_short
 from tenantfair.runs.states import SLICES, State
 
@@ -220,6 +221,8 @@ def _scan(
 ) -> Selection:
     """Select the runs that match among the first entries of each source, as many as the pages reach."""
     window = window or WINDOW
+    if filters.serial_key and filters.scope_key is not None:
+        sources = [*sources, serial_keys.in_order(queryset, filters.scope_key, filters.serial_key)]
     # A condition in WHERE would read on until enough rows match, so it is selected as a column.
     matches = ExpressionWrapper(Q(*filters.conditions().values()), BooleanField())
     but_search = (condition for name, condition in filters.conditions().items() if name != SEARCH)

@@ -42,7 +42,7 @@ class SignalForm(forms.Form):
 
 def _awaits_signal(run: Run) -> bool:
     # Another framework's run waits for that framework, and its task could not read a signal.
-    return run.status == Run.Status.WAITING and not frameworks.is_foreign(run.task_path)
+    return run.awaits_signal and not frameworks.is_foreign(run.task_path)
 
 
 def signal_url(page: BoundedAdminMixin[Run], request: HttpRequest, run: Run) -> str:

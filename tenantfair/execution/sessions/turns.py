@@ -43,7 +43,7 @@ def put_off(lease: Lease, seconds: float) -> Outcome:
     """Return the outcome of an attempt that has begun and got no connection. It counts as no failure."""
     if _is_manual():
         return Released(lease, started=False, interrupted=True)
-    return Snoozed(lease, delay=timedelta(seconds=seconds))
+    return Snoozed(lease, delay=timedelta(seconds=seconds), is_imposed=True)
 
 
 @dataclass(eq=False, slots=True)
@@ -96,7 +96,7 @@ class Turns:
         if lease.run_id not in self._put_off.get(lease.tenant_id, ()):
             return None
         self._recall()
-        return Snoozed(lease, delay=timedelta(seconds=_PATIENCE_SECONDS))
+        return Snoozed(lease, delay=timedelta(seconds=_PATIENCE_SECONDS), is_imposed=True)
 
     def take(self, thread: int, turn: Turn, alias: str) -> None:
         """Wait until `thread` has a turn. Raises `AttemptEnded`, or `TaskInterrupted` for a stopped task."""

@@ -39,6 +39,8 @@ _ROWS = (
     "tenant_id",
     "queue",
     "held_by",
+    "in_front",
+    "behind",
     "due_at",
     "limited_by",
     "parent",

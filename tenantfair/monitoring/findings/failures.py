@@ -19,12 +19,14 @@ from typing import Any, Final
 from django.db.models import F, QuerySet
 
 from tenantfair.conf import get_settings
+from tenantfair.db import Database
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, PAST_FAILURES
 from tenantfair.monitoring import activity
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
 from tenantfair.monitoring.retries import read_repeating
+from tenantfair.runs import serial_keys
 from tenantfair.runs.states import SLICES
 
 # How many runs a rule examines.
@@ -245,10 +247,16 @@ def _stored_completed(figures: Figures, scope_key: str | None, since: datetime, 
 
 def poisoned(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find poisoned runs, which stay until someone retries or cancels them."""
-    if rows := _first(SLICES["poisoned"].of(figures.runs, None)):
+    if rows := _first(SLICES["poisoned"].of(figures.runs, None), "key_held_since"):
         is_cut = len(rows) == EXAMINED
         text = f"Runs that started too often without an outcome: {_counted(rows, is_cut)}."
-        yield of_runs("runs_poisoned", rows, text, figures, is_cut=is_cut)
+        found = of_runs("runs_poisoned", rows, text, figures, is_cut=is_cut)
+        holders = [row["pk"] for row in rows if row["key_held_since"]]
+        if behind := serial_keys.count_behind(Database(figures.using), holders):
+            more = "+" * (is_cut or behind == serial_keys.BEHIND_LIMIT)
+            message = f"{found.message} Runs that wait for their serial keys: {behind}{more}."
+            found = replace(found, message=message, behind=behind)
+        yield found
 
 
 def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:

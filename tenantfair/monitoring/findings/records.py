@@ -165,6 +165,8 @@ class Problem:
     held_by: str | None = None
     # The runs that the backlog gains in a minute, if it keeps growing.
     growth: float = 0
+    # The runs that wait for the serial keys of the poisoned ones.
+    behind: int = 0
 
     @property
     def is_warning(self) -> bool:

@@ -44,6 +44,8 @@ class Members:
                     f"a run of a batch cannot have a unique key or be debounced, but one of {row.task_path}"
                     " has: another run could take its place, and the batch would not wait for that"
                 )
+            if row.serial_key is not None:
+                raise InvalidRun(f"a run of a batch cannot have a serial_key, but one of {row.task_path} has")
             rows.append(row._replace(tenant_id=self.tenant_id, batch_id=self.batch_id, batch_stage=stage))
         if not self.is_chosen:
             one_of_each_backend = {new.task.backend: new for new in runs}.values()

@@ -38,6 +38,8 @@ SELECT
     (run).tick,
     ((run).started_at >= (run).expires_at) IS TRUE AS is_late,
     (run).batch_id,
+    (run).key_held_since,
+    ((run).wait_until <= (run).claimed_at) IS TRUE AS has_waited_out,
     (run).trace_context,
     (
         SELECT part.isolation::text FROM tenantfair_partition AS part

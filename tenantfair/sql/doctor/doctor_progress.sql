@@ -16,6 +16,7 @@ due AS MATERIALIZED (
     FROM tenantfair_run AS run
     LEFT JOIN tenantfair_partition AS part ON part.scope_key = run.scope_key
     WHERE run.status = 'running' AND run.wake_at <= (SELECT stalled_before FROM policy)
+        AND (run.key_held_since <= (SELECT stalled_before FROM policy)) IS NOT FALSE
     GROUP BY 1, 2
 ),
 outlook AS MATERIALIZED (

@@ -101,9 +101,28 @@ CROSS JOIN LATERAL (
         SELECT
             queue_name,
             CASE WHEN lease.has_limits THEN reason END AS held_by,
-            min(due_at) AS due_at,
-            min(CASE WHEN lease.has_limits THEN least(ready_at, statement_timestamp()) ELSE due_at END) AS ready_at
-        FROM tenantfair_outlook(part.scope_key, statement_timestamp(), p_own_work => true)
+            min(greatest(due_at, keyed.since)) AS due_at,
+            min(greatest(
+                CASE WHEN lease.has_limits THEN least(ready_at, statement_timestamp()) ELSE due_at END, keyed.since
+            )) AS ready_at
+        FROM tenantfair_outlook(part.scope_key, statement_timestamp(), p_own_work => true) AS lane
+        -- A run keeps its place in the queue behind a serial key, but has waited for a worker only since it got the key.
+        LEFT JOIN LATERAL (
+            SELECT min(greatest(wake_at, key_held_since)) AS since
+            FROM (
+                SELECT wake_at, key_held_since, queue_name FROM tenantfair_run
+                WHERE scope_key = part.scope_key AND tenant_admitted_at IS NULL
+                    AND wake_at BETWEEN lane.due_at AND statement_timestamp()
+                    AND (
+                        SELECT true FROM tenantfair_run
+                        WHERE scope_key = part.scope_key AND serial_key IS NOT NULL AND finished_at IS NULL
+                        ORDER BY serial_key LIMIT 1
+                    )
+                ORDER BY wake_at LIMIT 32
+            ) AS oldest
+            WHERE oldest.queue_name = lane.queue_name IS NOT FALSE
+            HAVING min(wake_at) = lane.due_at
+        ) AS keyed ON true
         WHERE due_at <= statement_timestamp()
         GROUP BY 1, 2
     ) AS due

@@ -4,6 +4,7 @@
 UPDATE tenantfair_run
 SET
     state = %(state)s::jsonb,
+    last_progress = coalesce(%(progress)s::jsonb, last_progress),
     checkpoint_seq = checkpoint_seq + 1,
     claim_attempts = 0,
     claim_abandons = 0,

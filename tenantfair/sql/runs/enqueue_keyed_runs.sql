@@ -16,38 +16,21 @@ clock AS MATERIALIZED (
     FROM previous
 ),
 inserted AS (
-    INSERT INTO tenantfair_run (
-        wake_at,
-        enqueued_at,
-        updated_at,
-        unique_key,
-        run_id,
-        tenant_id,
-        task_path,
-        args,
-        kwargs,
-        queue_name,
-        backend,
-        retry_limit,
-        priority,
-        tick,
-        expires_at,
-        debounce_key,
-        trace_context
-    )
+    INSERT INTO tenantfair_run ({{ new_run_columns }}, unique_key, debounce_key)
     SELECT
         -- The calls of unnest() in a select list advance together, in the order of the arrays.
         unnest(ARRAY(
-            SELECT coalesce(
+            SELECT CASE WHEN due.serial_key IS NULL THEN coalesce(
                 due.run_after,
                 -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
                 (clock.now AT TIME ZONE 'UTC' + coalesce(due.delay, interval '0')) AT TIME ZONE 'UTC'
-            )
-            FROM unnest(%(run_after)s::timestamptz[], %(delay)s::interval[]) AS due (run_after, delay)
+            ) END
+            FROM unnest(%(run_after)s::timestamptz[], %(delay)s::interval[], %(serial_key)s::text[])
+                AS due (run_after, delay, serial_key)
         )),
+        unnest(%(status)s::text[]),
         clock.now,
         clock.now,
-        unnest(%(unique_key)s::text[]),
         unnest(%(run_id)s::uuid[]),
         unnest(%(tenant_id)s::text[]),
         unnest(%(task_path)s::text[]),
@@ -62,8 +45,10 @@ inserted AS (
             SELECT coalesce(expiry.expires_at, (clock.now AT TIME ZONE 'UTC' + expiry.expires_in) AT TIME ZONE 'UTC')
             FROM unnest(%(expires_at)s::timestamptz[], %(expires_in)s::interval[]) AS expiry (expires_at, expires_in)
         )),
-        unnest(%(debounce_key)s::text[]),
-        unnest(%(trace_context)s::text[])
+        unnest(%(trace_context)s::text[]),
+        {+unnest(%(serial_key)s::text[]),+}
+        unnest(%(unique_key)s::text[]),
+        unnest(%(debounce_key)s::text[])
     FROM clock
     WHERE %(unchecked_scope)s::text IS NULL OR tenantfair_has_room(%(unchecked_scope)s, %(default_quota)s)
     ON CONFLICT (unique_key, scope_key, task_path) WHERE finished_at IS NULL AND unique_key IS NOT NULL DO NOTHING

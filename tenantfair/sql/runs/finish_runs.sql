@@ -20,7 +20,8 @@ WITH outcome AS MATERIALIZED (
         %(delay)s::interval[],
         %(consumed)s::integer[],
         %(queue_name)s::text[],
-        %(priority)s::smallint[]
+        %(priority)s::smallint[],
+        %(is_wait)s::boolean[]
     ) AS outcome (
         run_id,
         claim_token,
@@ -33,7 +34,8 @@ WITH outcome AS MATERIALIZED (
         delay,
         consumed,
         queue_name,
-        priority
+        priority,
+        is_wait
     )
 ),
 clock AS MATERIALIZED (
@@ -81,7 +83,12 @@ accepted AS (
             WHEN held.step IN ('retry', 'snoozed', 'abandoned', 'crashed')
             -- Added in UTC: where the session's zone changes its clocks, a day is not always 24 hours.
             THEN coalesce(held.due_at, (clock.now AT TIME ZONE 'UTC' + held.delay) AT TIME ZONE 'UTC')
+            WHEN held.step = 'woken' THEN clock.now
             ELSE coalesce(held.due_at, clock.now)
+        END,
+        wait_until = CASE
+            WHEN held.is_wait IS NULL THEN run.wait_until
+            WHEN held.is_wait THEN coalesce(held.due_at, (clock.now AT TIME ZONE 'UTC' + held.delay) AT TIME ZONE 'UTC')
         END,
         queue_name = coalesce(held.queue_name, run.queue_name),
         priority = coalesce(held.priority, run.priority),

@@ -9,6 +9,7 @@ SELECT
     ) IS TRUE AS has_aside,
     (tenantfair_next_pause_end() <= clock_timestamp()) IS TRUE AS has_due_pause,
     (tenantfair_next_queue_resume() <= clock_timestamp()) IS TRUE AS has_due_queue,
+    EXISTS (SELECT FROM tenantfair_handovers() WHERE not_before <= clock_timestamp()) AS has_handover,
     next_row.clock,
     next_row.check_at
 FROM ({next_row}) AS next_row

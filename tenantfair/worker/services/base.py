@@ -5,8 +5,10 @@ from __future__ import annotations
 import threading
 from abc import ABC, abstractmethod
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from typing import ClassVar
 
+from tenantfair.runs import announcing
 from tenantfair.telemetry import otel
 from tenantfair.worker.context import Context
 from tenantfair.worker.shared_connection import SharedConnection
@@ -88,6 +90,7 @@ class Service(ABC):
 
     def _main(self) -> None:
         databases = self.context.databases
+        announcing.caller.set(partial(self.context.announcements.start, "announcements"))
         try:
             # Each poll would otherwise be a trace. Attempts are traced, since they have their own context.
             with self.config.naming_database(), otel.uninstrumented():

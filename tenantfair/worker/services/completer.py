@@ -125,14 +125,18 @@ class Completer(Service):
     def put(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
         """Queue the outcome of a task that ran for `seconds`, and return at once.
 
-        A lease that is known to be lost is dropped instead. The heartbeat has counted that loss.
+        A lease that is known to be lost is dropped instead, unless it has a serial key to free or progress
+        to keep. The heartbeat has counted that loss.
         """
         self._leases.end(held)
         if seconds:
             self._ahead.note_run(seconds)
             if self._ahead:
                 self.on_free_thread()
-        is_lost = held.monitor.lost.is_set()
+        outcome = held.monitor.meter.ending(outcome)
+        has_stopped = not held.monitor.control.is_abandoned
+        is_needed = has_stopped and (outcome.lease.key_held_since or outcome.lease.progress)
+        is_lost = held.monitor.lost.is_set() and not is_needed
         pending = _Pending(held, outcome, seconds)
         with self._changed:
             if not is_lost:
@@ -342,6 +346,9 @@ class Completer(Service):
             self.log.log(level, "run_settled", message, *arguments, **facts, **run_facts(lease))
 
     def _refuse(self, pending: _Pending) -> None:
+        if pending.held.monitor.lost.is_set():
+            self._leases.drop(pending.held)
+            return
         metrics.increment("tenantfair_fences_lost_total", operation="finish")
         pending.held.monitor.lost.set()
         self._leases.drop(pending.held)

@@ -36,11 +36,12 @@ from tenantfair.exceptions import (
     SchemaMismatch,
     TenantFairError,
 )
+from tenantfair.execution.poisoned import report_poisoned
 from tenantfair.jitter import jittered
 from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.policy import aside
-from tenantfair.runs.log_facts import report_poisoned, run_facts
+from tenantfair.runs.log_facts import run_facts
 from tenantfair.worker.availability import DISPATCHER, read_only_error
 from tenantfair.worker.config import logger
 from tenantfair.worker.context import Context

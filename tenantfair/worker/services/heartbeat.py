@@ -21,6 +21,7 @@ from django.db import Error
 
 from tenantfair import claim, metrics, policy
 from tenantfair.jitter import jittered
+from tenantfair.runs import serial_keys
 from tenantfair.runs.log_facts import run_facts
 from tenantfair.runs.running import extend, held_tokens
 from tenantfair.worker.availability import HEARTBEAT
@@ -119,6 +120,8 @@ class Heartbeat(Service):
         """Renew every lease held now, and mark those that are no longer this worker's."""
         began = time.monotonic()
         self._extend(self._leases.to_renew())
+        lost = (held.lease for held in self._leases.unconcluded() if held.monitor.lost.is_set())
+        serial_keys.report_lost(self.context.database, lost, are_executing=True)
         self._leases.lease_seconds = seconds = policy.get_default(using=self.config.using).lease_seconds
         self._interval = min(self.config.settings.heartbeat_seconds, seconds / _BEATS_PER_LEASE)
         if self.context.watchdog:

@@ -219,7 +219,7 @@ class Timeouts(Service):
                 if self._postponed is None or held.monitor.lost.is_set():
                     self._completer.put(held, outcome, time.monotonic() - held.taken_at)
                 else:
-                    self._postponed[held.lease.claim_token] = outcome
+                    self._postponed[held.lease.claim_token] = held.monitor.meter.ending(outcome)
                     self._leases.leave_to_supervisor(held)
         finally:
             connections.close_all()

@@ -115,6 +115,8 @@ def _lease(run: Run) -> Lease:
         "database": None,
         "isolation": None,
         "is_late": False,
+        "has_waited_out": False,
+        "progress": None,
         "attempt": run.claim_attempts,
         "signals": run.pending_signals,
         "abandons": run.claim_abandons,

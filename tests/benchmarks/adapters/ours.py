@@ -416,3 +416,21 @@ def enqueue_quiet(tenant):
 
 def work(slots, *flags):
     become_worker(slots, *flags)
+
+
+def enqueue_keyed(number, keys=1):
+    runs.enqueue_many(runs.NewRun(task=noop, tenant_id="keyed", serial_key=n % keys) for n in range(number))
+
+
+def enqueue_many_keys(number):
+    enqueue_keyed(number, 100)
+
+
+def time_handovers():
+    """Time the outcomes that pass a key on, and keep the length of its line."""
+    times = []
+    for _ in range(5):
+        enqueue_keyed(1)
+        (lease,) = claim.claim_due(1).leases
+        times.append(timed(runs.finish, [runs.Completed(lease, None)])[0])
+    return median(times)

@@ -35,6 +35,15 @@ def enqueue_naps(runs):
     napping.batch_defer(*[{}] * runs)
 
 
+def enqueue_keyed(runs, keys=1):
+    for number in range(runs):
+        noop.configure(lock=str(number % keys)).defer(enqueued_at=0)
+
+
+def enqueue_many_keys(runs):
+    enqueue_keyed(runs, 100)
+
+
 def enqueue_one():
     noop.defer(enqueued_at=time.time())
 

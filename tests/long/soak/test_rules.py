@@ -65,6 +65,10 @@ def shown(label, began, state="claimed"):
     return line("status", 7, began=began, run="a", state=state, label=label)
 
 
+def in_order(place, started, ended):
+    return ran(str(place), started, ended, "in_order", facts={"key": "k", "round_number": 0, "place": place})
+
+
 def ticked(schedules, when, name=""):
     """Return the executions of one tick, for each source and tenant."""
     return [
@@ -142,14 +146,15 @@ CASES = [
         ran("a", 5, 6, attempt=2),
     ),
     ("an_isolated_run_is_alone", ran("a", 1, 3, "apart"), ran("b", 2, 3, pid=2), ran("b", 2, 3)),
-    ("progress_is_that_of_the_running_attempt", LABELLED, shown("second", 6), shown("first", 6)),
-    ("progress_is_that_of_the_running_attempt", LABELLED, shown("first", 4), shown("foreign", 4)),
+    ("progress_is_that_of_one_of_the_runs_attempts", LABELLED, shown("first", 4), shown("foreign", 4)),
     (
-        "progress_is_that_of_the_running_attempt",
+        "progress_is_that_of_one_of_the_runs_attempts",
         LABELLED,
-        shown("", 3, "queued"),
-        shown("first", 3, "queued"),
+        shown("second", 6, "completed"),
+        shown("", 6, "completed"),
     ),
+    ("a_serial_key_runs_once_at_a_time", in_order(0, 3, 5), in_order(1, 6, 7), in_order(1, 4, 7)),
+    ("a_serial_key_keeps_its_order", in_order(0, 3, 5), in_order(1, 6, 7), in_order(1, 1, 2)),
     ("a_status_is_for_its_tenant", [], [], line("found by a stranger", run="a")),
     (
         "a_wait_ends_after_its_run",

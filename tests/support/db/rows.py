@@ -50,7 +50,7 @@ STATES: dict[str, dict[str, LiteralString]] = {
 }
 FINISHED = frozenset({"completed", "failed", "cancelled"})
 TABLES = ("policy", "partition", "schedule", "run", "pending")
-ALL_TABLES = (*TABLES, "nudge", "alarm", "cursor", "absorbed", "roster")
+ALL_TABLES = (*TABLES, "nudge", "alarm", "cursor", "absorbed", "roster", "era", "handover")
 
 _LONGEST_WAIT_SECONDS = 20
 

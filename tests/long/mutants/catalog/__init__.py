@@ -12,6 +12,7 @@ from tests.long.mutants.catalog import (
     parking,
     queue_limits,
     runs,
+    serial_keys,
     turns,
     worker,
 )
@@ -29,6 +30,7 @@ MUTANTS = tuple(
         runs,
         bulk,
         batches,
+        serial_keys,
         leases,
         moving,
         worker,

@@ -1,0 +1,2 @@
+DROP TRIGGER tenantfair_serial_run_changed ON tenantfair_run;
+DROP TRIGGER tenantfair_hold_ended ON tenantfair_partition;

@@ -1,0 +1,1 @@
+SELECT tenantfair_keep_keys(%(tokens)s::uuid[], %(are_executing)s::boolean)

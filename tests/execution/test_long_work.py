@@ -1,0 +1,104 @@
+"""Work that saves checkpoints outlasts its time limit, and keeps its progress."""
+
+import pytest
+from django.db import transaction
+
+from tenantfair import runs, task
+from tenantfair.execution import execute
+from tenantfair.models import Run
+from tenantfair.testing import drain
+from tests.support.factories import LONG_AGO, claim, policy_in_force
+
+pytestmark = pytest.mark.django_db
+
+
+def use_up_time(context):
+    context.running.monitor.control.deadline -= 3600
+
+
+@task(takes_context=True, timeout="1h", retry_limit=0)
+def export(context, pages):
+    for page in range(context.state or 0, pages):
+        if context.should_yield():
+            context.yield_()
+        context.progress(page + 1, pages, message="Writing")
+        context.checkpoint(page + 1)
+        use_up_time(context)
+
+
+@task(takes_context=True, timeout="1h")
+def late(context, saves, end):
+    context.should_yield()
+    if saves:
+        with transaction.atomic():
+            context.checkpoint(1)
+            transaction.set_rollback(saves == "in vain")
+    use_up_time(context)
+    assert context.should_yield()
+    if end == "raise":
+        raise ValueError
+    if end != "return":
+        context.yield_(**{"state": 1} if end == "yield with state" else {})
+
+
+@task(takes_context=True, retry_limit=0)
+def reporting(context, end):
+    context.progress(9, 20)
+    match end:
+        case "failed":
+            raise ValueError
+        case "cancelled":
+            runs.cancel(context.run_id)
+        case "waiting":
+            context.wait()
+
+
+@pytest.fixture(autouse=True)
+def _grace(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 60}
+    policy_in_force()
+
+
+def progress(run_id):
+    status = runs.status(run_id, tenant_id="acme")
+    return status.state, status.done, status.total
+
+
+def test_an_export_resumes_at_each_limit_and_may_finish_its_last_page():
+    run_id = export.using(tenant="acme").enqueue(5).id
+    assert [type(outcome) for outcome in drain()] == [runs.Yielded] * 4 + [runs.Completed]
+    assert (progress(run_id), runs.get(run_id).failures) == (("completed", 5, 5), 0)
+
+
+@pytest.mark.parametrize(
+    ("saves", "end"), [(False, "yield"), ("in vain", "yield"), (True, "raise"), (True, "return")]
+)
+@pytest.mark.django_db(transaction=True)
+def test_any_other_late_end_is_a_timeout(saves, end):
+    late.using(tenant="acme").enqueue(saves, end)
+    (outcome,) = drain()
+    assert outcome.error["exception_class_path"].endswith("TaskTimeout")
+
+
+def test_the_state_of_a_yield_is_a_checkpoint():
+    late.using(tenant="acme").enqueue(False, "yield with state")
+    assert isinstance(execute(*claim().leases), runs.Yielded)
+
+
+@pytest.mark.parametrize("end", ["completed", "failed", "cancelled", "waiting"])
+def test_the_progress_outlasts_the_attempt(end):
+    run_id = reporting.using(tenant="acme").enqueue(end).id
+    drain()
+    assert progress(run_id) == (end, 9, 20)
+
+
+def test_a_lost_attempt_leaves_the_progress_of_its_checkpoint_and_overwrites_no_later_one():
+    run_id = export.using(tenant="acme").enqueue(5).id
+    lost = execute(*claim().leases)
+    Run.objects.update(claimed_at=LONG_AGO)
+    (successor,) = claim().leases
+    assert progress(run_id) == ("claimed", 1, 5)
+
+    runs.finish([execute(successor)])
+    runs.finish([lost])
+    assert progress(run_id) == ("ready", 2, 5)

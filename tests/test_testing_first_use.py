@@ -1,0 +1,51 @@
+"""What a project's first tests try works without preparation."""
+
+import pytest
+
+from tenantfair import policy, runs, task
+from tenantfair.compat import InvalidTask
+from tenantfair.exceptions import InactiveEngine
+from tenantfair.testing import enqueued
+
+pytestmark = pytest.mark.django_db
+
+
+@task(takes_context=True)
+def notify(context, endpoint_id, event=None):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("args", "kwargs"), [([1, "x"], {}), ([1], {"event": "x"}), ([], {"endpoint_id": 1, "event": "x"})]
+)
+def test_arguments_match_by_position_or_by_name(args, kwargs):
+    notify.using(tenant="acme").enqueue(*args, **kwargs)
+    assert enqueued(notify, args=[1, "x"])
+    assert enqueued(notify, args=[1], kwargs={"event": "x"})
+    assert enqueued(notify, kwargs={"endpoint_id": 1, "event": "x"})
+    assert not enqueued(notify, args=[True, "x"])
+    assert not enqueued(notify, args=[1], kwargs={})
+
+
+def test_using_takes_the_name_that_the_other_functions_take():
+    assert notify.using(tenant_id="acme").tenant == "acme"
+    with pytest.raises(InvalidTask, match="not both"):
+        notify.using(tenant="a", tenant_id="b")
+
+
+def test_limits_can_be_inspected_before_any_worker():
+    policy.put_override("acme", 2)
+    assert policy.inspect("acme").cap == 2
+
+
+def test_a_run_is_explained_under_those_limits():
+    policy.put_override("acme", 2)
+    *_, third = (notify.using(tenant="acme").enqueue(1) for _ in range(3))
+    assert runs.explain(third.id).ahead == 2
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_read_commits_no_switch_of_the_engine():
+    policy.put_override("acme", 2)
+    with pytest.raises(InactiveEngine):
+        policy.inspect("acme")

@@ -216,10 +216,8 @@ def make_context(
 
 def _is_same_call(task: AnyTask, run: RunView, args: Any = None, kwargs: Any = None) -> bool:
     """Return whether a run has these arguments, with more or fewer of them passed by name."""
-    parameters = signature_of(task.func).parameters.values()
-    names = [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD][
-        task.takes_context :
-    ]
+    parameters = list(signature_of(task.func).parameters.values())[task.takes_context :]
+    names = [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD]
     if not (args or kwargs) or max(len(args or ()), len(run.args)) > len(names):
         return False
     wanted = dict(zip(names, args or (), strict=False)) | (kwargs or {})

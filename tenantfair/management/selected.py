@@ -59,7 +59,9 @@ def describe(census: Census, filters: Mapping[str, Any]) -> list[str]:
         names = _listed([f"{task} ({number:,})" for task, number in tasks.most_common()])
         lines.append(f"Selected {counted(words.total())}: {states}. Tasks: {names}.")
     if "waiting" in _given(filters["state"]):
-        lines.append('"waiting" selects only runs that wait for a signal or a key. The others are "due".')
+        lines.append(
+            '"waiting" selects runs that wait for a signal or a key. Runs that wait to start are "due".'
+        )
     return lines
 
 

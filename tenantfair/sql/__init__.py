@@ -33,6 +33,7 @@ _TEXTS = {
 }
 
 
+@cache
 def load(name: str) -> str:
     """Return the text of `name`.sql, from whichever folder has it."""
     file, plus, _ = name.partition("+")

@@ -30,6 +30,8 @@ RENAMED = {
     'monkeypatch.setattr("tenantfair.execution.connections._unresettable", set())': "pass",
     "execution.connections.": "execution.sessions.reuse.",
     'idle_sessions, "LIFETIME': 'idle_sessions.reuse, "LIFETIME',
+    "runs.log_facts import report_poisoned": "execution.poisoned import report_poisoned",
+    "v_batch_scopes": "v_must_lock",
     "TENANTFAIR_LAUNCHER=": "TENANTFAIR_PROCESS=task:",
     "TENANTFAIR_SUPERVISOR=": "TENANTFAIR_PROCESS=",
     '"TENANTFAIR_LAUNCHER" in os.environ': '"task" in os.environ.get("TENANTFAIR_PROCESS", "")',

@@ -42,7 +42,8 @@ def test_holders_never_scan_the_table(number: int) -> None:
         ("finish_runs", finish | {"bounded": True}),
         ("complete_runs", complete | {"bounded": True}),
         ("heartbeat_leases", heartbeat),
-        ("checkpoint_run", checkpoint),
+        ("checkpoint_run", checkpoint | {"progress": None}),
+        ("keep_progress", heartbeat | {"progress": ["{}"] * number}),
     ):
         found = scans(name, params)
         assert found

@@ -112,7 +112,7 @@ class Run(models.Model):
     kwargs = models.JSONField(_("keyword arguments"), default=dict, db_default=Value({}, models.JSONField()))
     state = models.JSONField(_("saved state"), null=True)
     result = models.JSONField(_("result"), null=True)
-    # The task's progress at its last checkpoint or outcome.
+    # With KEEP_PROGRESS, the task's progress at its last checkpoint or outcome.
     last_progress = models.JSONField(null=True)
     pending_signals = models.JSONField(
         _("pending signals"), default=list, db_default=Value([], models.JSONField())

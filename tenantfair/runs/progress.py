@@ -20,6 +20,7 @@ from django.utils.functional import Promise
 
 from tenantfair import frameworks
 from tenantfair.claim.records import Lease
+from tenantfair.conf import get_settings
 from tenantfair.core.errors import safe_error_text
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import InvalidRun
@@ -63,8 +64,10 @@ class Meter:
             self.claim_token = None
 
     def added_to(self, lease: Lease) -> Lease:
-        """Return `lease` with the latest report, unless it has one. Other frameworks keep their own."""
-        if (report := self.latest) is None or lease.progress or frameworks.is_foreign(lease.task_path):
+        """Return `lease` with the latest report, if that is to be kept. Other frameworks keep their own."""
+        if (report := self.latest) is None or lease.progress:
+            return lease
+        if not get_settings().keep_progress or frameworks.is_foreign(lease.task_path):
             return lease
         values = {"done": report.done, "total": report.total, "message": report.message}
         return lease._replace(progress=json.dumps(values))

@@ -43,7 +43,7 @@ _WAIT: Final = re.compile(_WAITING + "([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{1
 class Status:
     """How far a run or a batch is. It has no payloads, and its `repr` omits the message.
 
-    A run has the progress that its task has reported last, in whichever attempt. A batch
+    A run has the progress of its running attempt, or with `KEEP_PROGRESS` the last one. A batch
     has the number of its finished members, and of all its members so far.
     """
 

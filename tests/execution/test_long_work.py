@@ -54,8 +54,8 @@ def reporting(context, end):
 
 
 @pytest.fixture(autouse=True)
-def _grace(settings):
-    settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 60}
+def _settings(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 60, "KEEP_PROGRESS": True}
     policy_in_force()
 
 

@@ -52,10 +52,6 @@ def test_it_reads_and_finishes_what_todays_code_has_left(old, new):
     sent = new("populate")
 
     released = old("read_back")
-    # It shows no progress of an attempt that has ended.
-    released["progress"] = [
-        each if each["done"] else {"state": each["state"]} for each in released["progress"]
-    ]
     assert without_additions(new("read_back"), released) == released
     assert old("open_the_admin") == [200]
     old("serve_requests")

@@ -57,8 +57,7 @@ def until_shown(run_id, *report, tenant_id="acme"):
 
 def complete(run_id, gate):
     gate.set()
-    status = runs.wait(run_id, timeout=LONGEST_WAIT_SECONDS)
-    assert (status.state, status.total) == ("completed", 10)
+    assert runs.wait(run_id, timeout=LONGEST_WAIT_SECONDS) == runs.Status(id=run_id, state="completed")
 
 
 def reporting(context, *report):
@@ -85,7 +84,7 @@ def count_statements(work):
     ],
     ids=["atomic", "thread", "coroutine", "shared loop"],
 )
-def test_others_see_the_progress_during_and_after_the_attempt(task, event_loop, settings, monkeypatch):
+def test_others_see_the_progress_until_the_outcome(task, event_loop, settings, monkeypatch):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "EVENT_LOOP": event_loop}
     monkeypatch.setattr(reporter, "_BEAT_SECONDS", 3600)
     run_id, gate = start(task)
@@ -95,7 +94,7 @@ def test_others_see_the_progress_during_and_after_the_attempt(task, event_loop, 
         until(lambda: not Progress.objects.exists(), "the row is deleted")
 
 
-def test_a_pause_and_a_cancel_keep_the_progress():
+def test_a_pause_keeps_the_progress_and_a_cancel_ends_it():
     run_id, gate = start(worker_tasks.report_in_thread)
     with running(worker()):
         until_shown(run_id, 3, 10, "booking")
@@ -106,8 +105,7 @@ def test_a_pause_and_a_cancel_keep_the_progress():
 
         runs.cancel(run_id)
         gate.set()
-        assert runs.wait(run_id, timeout=0).state == "cancelled"
-        until_shown(run_id, 3, 10, "booking")
+        assert runs.wait(run_id, timeout=0) == runs.Status(id=run_id, state="cancelled")
 
 
 @pytest.mark.slow
@@ -321,3 +319,13 @@ def test_a_write_that_fails_costs_no_run_and_is_repeated(fault, event, monkeypat
 
     assert "secret" not in caplog.text
     assert (event == "report_not_granted") == ("tenantfair_progress TO progress_worker" in caplog.text)
+
+
+def test_a_run_that_is_cancelled_while_it_executes_can_keep_its_progress(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"KEEP_PROGRESS": True}
+    run_id, gate = start(worker_tasks.report_in_thread)
+    with running(worker()):
+        until_shown(run_id, 3, 10, "booking")
+        runs.cancel(run_id)
+        gate.set()
+        until_shown(run_id, 3, 10, "booking")

@@ -52,13 +52,14 @@ def act_watch(soak, rng):
                     break
 
 
-def rule_progress_is_that_of_one_of_the_runs_attempts(history):
+def rule_progress_is_that_of_the_running_attempt(history):
     for line in history.lines("status"):
-        labels = {one.facts["label"] for one in history.runs.get(line.run, []) if one.started < line.at}
-        if line.label and line.label not in labels:
-            yield f"{line.run} showed the progress of another run at {line.at:.3f}"
-        if line.state == "completed" and not line.label:
-            yield f"{line.run} had lost its progress at {line.at:.3f}"
+        started = [one for one in history.runs.get(line.run, []) if one.started < line.at]
+        # A claim replaces the token, so an attempt is over once a later one has started.
+        over = max((one.claimed for one in started if one.started < line.began), default=0)
+        labels = {one.facts["label"] for one in started if one.claimed >= over}
+        if line.label and (line.state != "claimed" or line.label not in labels):
+            yield f"{line.run} showed the progress of another attempt at {line.at:.3f}"
 
 
 def rule_a_status_is_for_its_tenant(history):

@@ -22,7 +22,7 @@ def stubborn(folder):
     Path(folder, "started").touch()
     while not Path(folder, "release").exists():
         with suppress(BaseException):
-            time.sleep(0.05)
+            time.sleep(0.05)  # polls the gate, as a task that ignores its cancel
 
 
 @task(takes_context=True, timeout=2, retry_limit=0)
@@ -40,6 +40,6 @@ async def export_async(context, pages):
     for page in range(context.state or 0, pages):
         if context.should_yield():
             context.yield_()
-        await asyncio.sleep(0.45)
+        await asyncio.sleep(0.45)  # the work of one page
         await context.acheckpoint(page + 1)
         context.progress(page + 1, pages)

@@ -12,7 +12,7 @@ from tests.long.soak.tenants import MOVING, QUIET
 @task(takes_context=True)
 def in_order(context, key, round_number, place):
     with record.execution(context, key=key, round_number=round_number, place=place):
-        time.sleep(0.1)
+        time.sleep(0.1)  # the task's work, long enough for an overlap to show
         if place == 1 and not context.state:
             context.snooze(delay="0.2s", state=True)
 

@@ -1,4 +1,4 @@
-"""Describes the public API of the installed package, in the form of the tables in internals/public-api.md.
+"""Describes the public API of the installed package, in the form of the tables in public-api.md.
 
 `python -m tests.api.surface` prints the tables. It needs DATABASE_URL to name a migrated database.
 """

@@ -1,9 +1,10 @@
-"""Programs written against a release keep working: the package has all that internals/public-api.md lists."""
+"""Programs written against a release keep working: the package has all that public-api.md lists."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -12,9 +13,9 @@ from tenantfair import exceptions
 from tests.api import surface
 from tests.api.compatibility import accepts_same_calls, is_compatible
 from tests.api.surface import Fact
-from tests.support.docs_pages import INTERNALS, code, table
+from tests.support.docs_pages import code, table
 
-PAGE = INTERNALS / "public-api.md"
+PAGE = Path(__file__).with_name("public-api.md")
 HEADINGS = [line.removeprefix("### ") for line in PAGE.read_text().splitlines() if line.startswith("### ")]
 
 

@@ -3,8 +3,9 @@ site_dir: build/docs
 strict: true
 use_directory_urls: false
 
-# The navigation comes from docs/index.md.
+# The navigation comes from docs/index.md, and the quick start from README.md.
 hooks: [docs/hooks.py]
+watch: [README.md]
 exclude_docs: |
   hooks.py
   __pycache__/

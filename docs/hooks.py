@@ -17,6 +17,7 @@ _TABLE_ROW = re.compile(r"^\|.*", re.MULTILINE)
 # A fenced block, or a line of a paragraph that a list follows without a blank line.
 _BEFORE_LIST = re.compile(r"^```(?s:.*?)^```$|^(?!- |\d+\. |\s)(?P<line>.+)(?=\n(?:-|1\.) )", re.MULTILINE)
 _CODE = re.compile(r"`[^`]+`")
+_QUICK_START_LINK = "Begin with the [quick start](../README.md#quick-start).\n"
 
 
 def on_config(config: MkDocsConfig) -> None:
@@ -33,7 +34,7 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
     pages = [Path(file.abs_src_path) for file in files.documentation_pages()]
     while pages:
         page = pages.pop()
-        for path in _targets(page.read_text(encoding="utf-8"), page.parent):
+        for path in _targets(_with_quick_start(page.read_text(encoding="utf-8")), page.parent):
             if path.is_relative_to(DOCS) or files.get_file_from_path(_uri(path)):
                 continue
             unlisted = InclusionLevel.NOT_IN_NAV
@@ -60,8 +61,18 @@ def on_page_markdown(markdown: str, page: Page, **kwargs: object) -> str:
     def unescape(row: re.Match[str]) -> str:
         return _CODE.sub(lambda code: code[0].replace(r"\|", "|"), row[0])
 
+    markdown = _with_quick_start(markdown)
     markdown = _BEFORE_LIST.sub(lambda found: found[0] + ("\n" if found["line"] else ""), markdown)
     return _TABLE_ROW.sub(unescape, _LINK.sub(relocate, markdown))
+
+
+def _with_quick_start(text: str) -> str:
+    """Replace the index's link to the README's quick start with that section."""
+    if _QUICK_START_LINK not in text:
+        return text
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    (section,) = (part for part in readme.split("\n## ") if part.startswith("Quick start\n"))
+    return text.replace(_QUICK_START_LINK, "## " + _LINK.sub(r"../\g<0>", section))
 
 
 def _targets(text: str, folder: Path) -> Iterator[Path]:

@@ -92,10 +92,9 @@ def test_the_index_leads_to_every_page() -> None:
     assert set(DOCS.rglob("*.md")) - {index} <= listed
 
 
-def test_the_home_page_has_the_quick_start_of_the_readme() -> None:
-    quick_start = section(ROOT / "README.md", "Quick start")
-    expected = [block.text for block in blocks(ROOT / "README.md") if block.text in quick_start]
-    assert [block.text for block in blocks(DOCS / "index.md")] == expected
+def test_the_home_page_has_the_line_that_the_site_replaces_with_the_quick_start() -> None:
+    (line,) = re.findall(r'_QUICK_START_LINK = "(.+)\\n"', (DOCS / "hooks.py").read_text(encoding="utf-8"))
+    assert line in (DOCS / "index.md").read_text(encoding="utf-8").splitlines()
 
 
 MANUAL = sorted(DOCS.rglob("*.md"))
@@ -109,7 +108,7 @@ def test_a_page_describes_todays_product_in_the_users_words(page: Path) -> None:
     assert not any("internals/" in target for target in links(page))
     if page.name != "upgrade.md":
         assert re.findall(r"\b0\.[12]\.0\b", prose) == []
-    if page.name not in {"index.md", "tutorial.md", "celery.md"}:  # these begin without the setting
+    if page.name not in {"tutorial.md", "celery.md"}:  # these begin without the setting
         assert not any("TENANTFAIR = " in block.text for block in blocks(page))
 
 

@@ -22,6 +22,7 @@ class Migration(migrations.Migration):
         ),
         migrations.AddField("run", "wait_until", models.DateTimeField(null=True)),
         migrations.AddField("run", "last_progress", models.JSONField(null=True)),
+        migrations.AddField("progress", "reported_at", models.DateTimeField(null=True)),
         migrations.RunSQL(
             install("tenantfair_handover_table.v1"), load("tenantfair_handover_table.v1.reverse")
         ),

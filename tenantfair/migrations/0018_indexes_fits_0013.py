@@ -1,6 +1,8 @@
-"""Adds the index of serial keys without blocking enqueues. It can be run again if it is interrupted."""
+"""Adds two indexes without blocking enqueues. It can be run again if it is interrupted."""
 
 from django.db import migrations, models
+from django.db.models.functions import Left
+from django.db.models.lookups import Exact
 
 from tenantfair.migrations._operations import ReplaceIndexConcurrently
 from tenantfair.sql import load
@@ -18,6 +20,21 @@ class Migration(migrations.Migration):
                 name="tenantfair_run_serial",
                 fields=["scope_key", "serial_key", "key_held_since", "enqueued_at", "id"],
                 condition=models.Q(finished_at__isnull=True, serial_key__isnull=False),
+            ),
+        ),
+        ReplaceIndexConcurrently(
+            model_name="run",
+            index=models.Index(
+                Left("task_path", 255),
+                models.F("finished_at"),
+                name="tenantfair_run_task_completed",
+                condition=models.Q(
+                    Exact(
+                        models.Func("finished_at", function="num_nulls", output_field=models.IntegerField()),
+                        0,
+                    ),
+                    status="completed",
+                ),
             ),
         ),
         migrations.RunSQL(migrations.RunSQL.noop, load("require_no_run_behind")),

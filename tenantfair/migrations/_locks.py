@@ -1,4 +1,4 @@
-"""The locks of a migration that changes the tables of nudges and alarms."""
+"""The locks of a migration that changes the tables of nudges, alarms and progress."""
 
 from django.db import migrations
 
@@ -8,8 +8,9 @@ from tenantfair.sql import load
 def lock_with_parking() -> migrations.RunSQL:
     """Return `lock_beside_workers` for those tables too. Put it first, and for the reverse also last.
 
-    A sweep takes the nudges before the policy, so a later lock on them could deadlock.
+    Sweeps take the nudges before the policy, and the progress before the runs, so later locks could deadlock.
     """
     mode = "IN ACCESS EXCLUSIVE MODE"
-    lock = load("lock_beside_workers").replace(mode, f", tenantfair_nudge, tenantfair_alarm {mode}")
+    tables = "tenantfair_nudge, tenantfair_alarm, tenantfair_progress"
+    lock = load("lock_beside_workers").replace(mode, f", {tables} {mode}")
     return migrations.RunSQL(lock, lock)

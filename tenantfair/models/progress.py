@@ -21,6 +21,8 @@ class Progress(DerivedState):
     message = models.TextField()
     # What a task of another framework has reported, in that framework's own format.
     detail = models.TextField(null=True)  # noqa: DJ001 - NULL takes no space
+    # When the values last changed. A worker of 0.4.0 does not say.
+    reported_at = models.DateTimeField(null=True)
 
     class Meta:
         default_permissions = ()

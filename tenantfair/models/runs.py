@@ -230,6 +230,17 @@ class Run(models.Model):
             models.Index(
                 TASK_PREFIX, FAILED_AT, F("id"), name="tenantfair_run_task_failures", condition=HAS_FAILED
             ),
+            # With the one above, it gives the last runs of a task, however rare that is. Its condition is
+            # spelled so that no other query for completed runs can be planned over it.
+            models.Index(
+                TASK_PREFIX,
+                F("finished_at"),
+                name="tenantfair_run_task_completed",
+                condition=Q(
+                    Exact(Func("finished_at", function="num_nulls", output_field=models.IntegerField()), 0),
+                    status="completed",
+                ),
+            ),
             models.Index(
                 F("scope_key"), FAILED_AT, F("id"), name="tenantfair_run_scope_failures", condition=HAS_FAILED
             ),

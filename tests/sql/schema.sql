@@ -318,6 +318,7 @@ CREATE TABLE tenantfair_progress (
     total bigint,
     message text NOT NULL,
     detail text,
+    reported_at timestamp with time zone,
     CONSTRAINT tenantfair_progress_pkey PRIMARY KEY (claim_token)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, fillfactor=50, vacuum_truncate=off);
 
@@ -418,6 +419,7 @@ CREATE INDEX tenantfair_run_ready ON tenantfair_run USING btree (scope_key, wake
 CREATE INDEX tenantfair_run_repeating ON tenantfair_run USING btree (scope_key, id) WHERE (((failures > (COALESCE(past_failures, 0) + 3)) OR (claim_abandons > 0)) AND (poisoned_at IS NULL) AND (status = 'running'::text));
 CREATE INDEX tenantfair_run_scope_failures ON tenantfair_run USING btree (scope_key, COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
 CREATE INDEX tenantfair_run_serial ON tenantfair_run USING btree (scope_key, serial_key, key_held_since, enqueued_at, id) WHERE ((finished_at IS NULL) AND (serial_key IS NOT NULL));
+CREATE INDEX tenantfair_run_task_completed ON tenantfair_run USING btree ("left"(task_path, 255), finished_at) WHERE ((num_nulls(finished_at) = 0) AND (status = 'completed'::text));
 CREATE INDEX tenantfair_run_task_failures ON tenantfair_run USING btree ("left"(task_path, 255), COALESCE(finished_at, poisoned_at), id) WHERE ((status = 'failed'::text) OR (poisoned_at IS NOT NULL));
 CREATE UNIQUE INDEX tenantfair_run_unique_key ON tenantfair_run USING btree (unique_key, scope_key, task_path) WHERE ((finished_at IS NULL) AND (unique_key IS NOT NULL));
 CREATE INDEX tenantfair_run_unsuccessful ON tenantfair_run USING btree (scope_key, status, id) WHERE (status = ANY (ARRAY['failed'::text, 'cancelled'::text]));

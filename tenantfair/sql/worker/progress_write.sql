@@ -3,8 +3,8 @@
 WITH ended AS (
     DELETE FROM tenantfair_progress WHERE claim_token = ANY (%(ended)s::uuid[])
 )
-INSERT INTO tenantfair_progress (claim_token, run_id, done, total, message, detail)
-SELECT *
+INSERT INTO tenantfair_progress AS stored (claim_token, run_id, done, total, message, detail, reported_at)
+SELECT *, statement_timestamp()
 FROM unnest(
     %(claim_token)s::uuid[],
     %(run_id)s::uuid[],
@@ -14,4 +14,9 @@ FROM unnest(
     %(detail)s::text[]
 )
 ON CONFLICT (claim_token) DO UPDATE
-SET done = excluded.done, total = excluded.total, message = excluded.message, detail = excluded.detail
+SET
+    done = excluded.done, total = excluded.total, message = excluded.message, detail = excluded.detail,
+    reported_at = excluded.reported_at
+-- After an outage a worker sends all reports again, which is no sign of progress.
+WHERE (stored.done, stored.total, stored.message, stored.detail)
+    IS DISTINCT FROM (excluded.done, excluded.total, excluded.message, excluded.detail)

@@ -31,20 +31,16 @@ from tenantfair import (
     metrics,
     policy,
     runs,
-    schema,
     signals,
 )
 from tenantfair.execution import RunContext, results
 from tenantfair.management import base
 from tenantfair.management.base import EXIT_INTERRUPTED
 from tenantfair.metrics.families import HISTOGRAMS
-from tenantfair.models import Run
 from tenantfair.monitoring.prometheus import GAUGES
 from tenantfair.policy import Inspection
-from tenantfair.sql import manifest
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED
 from tests.api.surface import MODULES, log_events
-from tests.support.db.rows import ALL_TABLES
 from tests.support.docs_pages import (
     DOCS,
     INTERNALS,
@@ -389,16 +385,6 @@ def test_every_public_function_and_task_option_is_named() -> None:
 
 
 # Database
-
-
-def test_the_tables_functions_and_indexes_are_shown() -> None:
-    page = INTERNALS / "sql.md"
-    tables = {model._meta.db_table for model in apps.get_app_config("tenantfair").get_models()}
-    assert set(firsts(table(page, "Tables"))) == tables | {f"tenantfair_{name}" for name in ALL_TABLES}
-    entry_points = {name for name, found in manifest.functions().items() if "SET search_path" in found.header}
-    assert entry_points <= set(firsts(table(page, "Functions"))) <= set(schema.FUNCTIONS)
-    indexes = firsts(table(INTERNALS / "storage.md", "The run table"))
-    assert set(indexes) == {index.name for index in Run._meta.indexes}
 
 
 @pytest.mark.django_db

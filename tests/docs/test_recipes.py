@@ -11,6 +11,7 @@ from uuid import uuid4
 import pytest
 from asgiref.sync import async_to_sync
 from django.core.checks import run_checks
+from django.db import transaction
 
 from tenantfair import policy, runs
 from tenantfair.claim import claim_due
@@ -19,7 +20,7 @@ from tenantfair.tenants import tenant
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
 from tests.docs.test_examples import Page
-from tests.support.docs_pages import DOCS, blocks
+from tests.support.docs_pages import DOCS, blocks, section
 from tests.support.factories import LONG_AGO
 from tests.support.tasks import add
 from tests.support.worker_parts import until
@@ -28,12 +29,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.django_db]
 
 
 @contextmanager
-def files_of(path):
-    """Make a page's modules importable, and put its settings in force."""
+def files_of(path, heading=None):
+    """Make the modules of a page or of one section importable, and put its settings in force."""
     with ExitStack() as stack:
         page = Page(DOCS / path, stack)
         for block in blocks(DOCS / path):
-            if block.file:
+            if block.file and (heading is None or block.text in section(DOCS / path, heading)):
                 page.run(block)
         yield
 
@@ -68,6 +69,24 @@ def test_a_plan_applies_before_any_worker_and_to_queued_runs(recipes):
     apply_plan("acme", "team")
     assert len(claim_due(12, allow_in_transaction=True).leases) == 8
     assert policy.inspect("acme").weight == 2
+
+
+def test_the_outbox_sends_committed_events_in_order_through_failures(recipes, admin_user):
+    recipe = sys.modules["shop.outbox"]
+    recipe.post = Mock(side_effect=[ConnectionError, None, None])
+    with tenant("acme"):
+        recipe.change_email(admin_user.pk, "first")
+        with transaction.atomic():
+            recipe.change_email(admin_user.pk, "rolled back")
+            transaction.set_rollback(True)
+        recipe.change_email(admin_user.pk, "second")
+
+    drain(now="1m")
+
+    calls = recipe.post.call_args_list
+    assert [call.args[1]["email"] for call in calls] == ["first", "first", "second"]
+    refused, repeated, second = (call.kwargs["idempotency_key"] for call in calls)
+    assert refused == repeated != second
 
 
 def test_a_named_step_is_not_repeated_by_a_retry(recipes):
@@ -135,5 +154,5 @@ def test_the_settings_of_the_checklist_answer_the_deployment_checks():
         return found & {"tenantfair.W009", "tenantfair.W010"}
 
     assert len(warnings()) == 2
-    with files_of("running/checklist.md"):
+    with files_of("running/postgresql.md", "Prune finished runs"), files_of("running/checklist.md"):
         assert not warnings()

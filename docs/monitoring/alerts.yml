@@ -36,23 +36,40 @@ groups:
           summary: Runs on {{ $labels.database }} wait in a queue that no worker serves.
           description: manage.py tenantfair_health names the queue.
 
+      # A queue that keeps pausing itself looks healthy for a moment between two pauses.
       - alert: TenantfairTenantStalled
         expr: >-
-          max by (database) (tenantfair_problem{kind="stalled"}) > 0
+          max by (database) (max_over_time(tenantfair_problem{kind="stalled"}[1m])) > 0
           unless max by (database) (tenantfair_problem{kind="no_worker"}) > 0
-        for: 6m
+        for: 3m
         labels: {severity: critical}
         annotations:
-          summary: A tenant on {{ $labels.database }} is not being served.
+          summary: Work on {{ $labels.database }} waits, and nothing moves.
           description: manage.py tenantfair_health --show-tenants names the task and tenant that hold the threads, if any do.
 
+      - alert: TenantfairRunsFailing
+        expr: max by (database) (tenantfair_problem{kind=~"runs_failing|failures_rising"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Many runs on {{ $labels.database }}, or all runs of a task, fail permanently.
+          description: The admin's dashboard groups the failures by task and error.
+
       - alert: TenantfairWorkersBehind
-        expr: max by (database) (tenantfair_warning{kind="workers_behind"}) > 0
+        expr: max by (database) (tenantfair_warning{kind=~"workers_behind|stalled"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The backlog on {{ $labels.database }} keeps growing, or does not drain.
-          description: Add workers, unless manage.py tenantfair_health names a task whose long runs hold the threads.
+          description: manage.py tenantfair_health --show-tenants names the task or tenant that causes it. If it names none, add workers.
+
+      - alert: TenantfairLongAtLimit
+        expr: max by (database) (tenantfair_warning{kind="long_at_cap"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: A cap or a rate on {{ $labels.database }} lets fewer runs start than arrive.
+          description: The admin's dashboard names the limit.
 
       - alert: TenantfairLeasesExpired
         expr: max by (database) (tenantfair_problem{kind="expired_leases"}) > 0
@@ -109,14 +126,6 @@ groups:
         annotations:
           summary: A long transaction slows the claims of busy tenants on {{ $labels.database }}.
           description: manage.py tenantfair_health names the session, standby or slot that holds vacuum back.
-
-      - alert: TenantfairRunsFailing
-        expr: max by (database) (tenantfair_problem{kind=~"runs_failing|failures_rising"}) > 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: More than 5 % of the runs on {{ $labels.database }} fail permanently.
-          description: The admin's dashboard groups the failures by task and error.
 
       - alert: TenantfairRetryLoop
         expr: max by (database) (tenantfair_problem{kind="retry_loop"}) > 0

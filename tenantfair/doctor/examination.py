@@ -13,16 +13,14 @@ from django.db.models import Q
 from tenantfair import databases, schema
 from tenantfair.core.display import scope_label
 from tenantfair.db import Database
-from tenantfair.doctor import batches
+from tenantfair.doctor import batches, stalls
 from tenantfair.doctor.identities import identities_behind
-from tenantfair.doctor.kinds import KINDS, MISFITS, UNCLAIMABLE, Severity
+from tenantfair.doctor.kinds import KINDS, MISFITS, UNCLAIMABLE, UNREADABLE, Severity
 from tenantfair.execution.resolve import UnknownTask, resolve
-from tenantfair.models import Partition, Run
+from tenantfair.models import Partition
 from tenantfair.monitoring import Figures, Thresholds
 from tenantfair.monitoring.findings import find, snapshots
-from tenantfair.monitoring.findings.workers import stalls
 from tenantfair.policy.options import CONFIGURED
-from tenantfair.runs.capacity import read_capacity
 from tenantfair.sql import manifest
 
 EXAMPLES: Final = 10
@@ -110,18 +108,24 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
             observations += _observed("batch_miscounted", list(map(str, batches.miscounts(database))))
             observations += _observed("serial_key_broken", _broken_keys(database))
             if UNCLAIMABLE.isdisjoint(kind for kind, _, _ in observations):
-                params |= _from_workers(database)
                 for name in ("doctor_debt", "doctor_progress"):
                     observations += database.rows(name, params)
-                others = [each for each in observations if each[0] != "stalled"]
-                if others != observations and _only_wait_for_turns(database, params["stalled_after"]):
-                    observations = others
+                if UNREADABLE.isdisjoint(kind for kind, _, _ in observations):
+                    observations += _stalls(database, limits or Limits())
             tasks = database.rows("doctor_tasks", {"most_tasks": MOST_TASKS})
             tenants = _resident_tenants(database.alias)
     # These two checks run the project's code, so they come after the transaction.
     observations += _unknown_tasks(tasks)
     observations += _misplaced_tenants(tenants, database.alias)
     return _report(database, taken_at, observations)
+
+
+def _stalls(database: Database, limits: Limits) -> list[Observation]:
+    # By identity, as in `Thresholds`: a given limit is strict even if it equals the default.
+    is_given = limits.stalled_after is not Limits().stalled_after
+    thresholds = Thresholds(max_stall=timedelta(seconds=limits.stalled_after)) if is_given else Thresholds()
+    found = stalls.examples(database, thresholds)
+    return [observation for kind, examples in found.items() for observation in _observed(kind, examples)]
 
 
 def _broken_keys(database: Database) -> list[str]:
@@ -140,30 +144,6 @@ def _old_snapshots(database: Database, seconds: float) -> list[str]:
         for place, holder in enumerate(snapshots.holders(database))
         if holder.is_unused or (holder.seconds or 0) >= seconds or (is_slow and place == 0)
     ]
-
-
-def _from_workers(database: Database) -> dict[str, list[str]]:
-    """Return the queues that no worker serves, and the busy tenants for which none has another thread."""
-    if not database.value("may_read_workers"):
-        return {"unserved": [], "served": []}
-    unfinished = Run.objects.using(database.alias).filter(status="running").order_by()
-    lanes = set(unfinished.filter(claim_token__isnull=False).values_list("scope_key", "queue_name"))
-    capacity = read_capacity(database.alias).for_tenants({key for key, _ in lanes}, database)
-    return {
-        "unserved": list(
-            filter(capacity.leaves_out, unfinished.values_list("queue_name", flat=True).distinct())
-        ),
-        "served": [key for key, queue in lanes if capacity.cause(queue, key) == "workers_full"],
-    }
-
-
-def _only_wait_for_turns(database: Database, seconds: float) -> bool:
-    """Return whether workers run and the health check, which has the rule for turns, finds no stall."""
-    figures = Figures(database.alias)
-    if not (database.value("may_read_workers") and "tenantfair_survey" in figures.readable):
-        return False
-    thresholds = Thresholds(max_stall=timedelta(seconds=seconds))
-    return bool(figures.capacity.workers and figures.waits()) and not any(stalls(figures, thresholds))
 
 
 def changed_functions(database: Database) -> list[str]:

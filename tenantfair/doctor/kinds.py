@@ -179,7 +179,7 @@ KINDS: Final = {
         Kind(
             "stalled",
             Severity.GRAVE,
-            "Runs are due and no cap, rate or pause holds them back, but their tenant gets no start.",
+            "Runs wait, and nothing moves, by the rule of `tenantfair_health`.",
             "Check that workers run for the queue, reach this database and are not all busy with long tasks,"
             " and look for refused claims in their logs.",
         ),
@@ -357,3 +357,5 @@ KINDS: Final = {
 MISFITS: Final = frozenset({"schema", "function_body"})
 # With any of these the claim's own functions may fail, so the doctor does not call them.
 UNCLAIMABLE: Final = MISFITS | {"policy_extra", "policy_shape", "partition_shape", "ring_position_wrong"}
+# With any of these the ages of runs cannot be computed, so the doctor does not look for stalls.
+UNREADABLE: Final = frozenset({"unreadable_time", "run_claim_pair"})

@@ -22,6 +22,7 @@ RUNS_PER_STEP: Final = 20_000
 _MOST_NAMES: Final = 500
 # The groups of a count that began more seconds ago are ignored.
 _LIFETIME: Final = 1800
+_MINUTE: Final = 60
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 Column = Literal["task_path", "queue_name"]
@@ -94,7 +95,7 @@ class Backlog:
     def remember(self, now: float, total: int) -> None:
         """Add a total to the history, which keeps one a minute for an hour, and then two an hour."""
         last_of_interval = {
-            at // (60 if now - at <= HOUR + 60 else HOUR / 2): (at, due)
+            at // (_MINUTE if now - at <= HOUR + _MINUTE else HOUR / 2): (at, due)
             for at, due in self.history
             if 0 < now - at <= DAY + HOUR
         }

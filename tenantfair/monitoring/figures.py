@@ -25,6 +25,7 @@ from tenantfair.monitoring.loads import MEASURES, STATES, Count, Measure, Tenant
 from tenantfair.monitoring.retries import Retries, read_retries
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.monitoring.trend import Trend
+from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.policy.inspection import count_own_writes
 from tenantfair.quantities import is_integer, shown
 from tenantfair.runs.capacity import Capacity, read_capacity
@@ -35,6 +36,7 @@ LIVE_TENANTS: Final = 250
 # A count of the whole domain reads at most this many rows.
 LIVE_ROWS: Final = 1000
 _TENANTS_PER_PROBE: Final = 25
+_LATEST_FINISHED: Final = 100
 # The totals of an older survey are ignored.
 _SURVEY_LIFETIME: Final = timedelta(minutes=30)
 
@@ -88,6 +90,15 @@ class Running(NamedTuple):
     queue_name: str
 
 
+class Finished(NamedTuple):
+    """A finished run, and how long ago it ended and its last attempt started."""
+
+    queue_name: str
+    status: str
+    age: timedelta
+    since_start: timedelta | None
+
+
 class _Surveyed(NamedTuple):
     """The leading tenants of the stored survey, its totals unless they are too old, and when it ended."""
 
@@ -123,6 +134,16 @@ class Figures:
     def capacity(self) -> Capacity:
         """The workers that claim runs."""
         return read_capacity(self.using)
+
+    @property
+    def has_workers(self) -> bool:
+        """Whether any worker is alive, even a draining one."""
+        return self.totals.live_workers > 0
+
+    @cached_property
+    def policy(self) -> DefaultPolicy:
+        """The domain's limits and pauses."""
+        return get_default(using=self.using)
 
     @property
     def runs(self) -> QuerySet[Run]:
@@ -161,6 +182,19 @@ class Figures:
         with index_scans_only(self.using):
             runs = [Running(*row) for row in annotated.values_list(*Running._fields)[:LIVE_ROWS]]
         return sorted(runs, key=lambda run: run.age, reverse=True)
+
+    def running_beside(self, queue: str | None) -> list[Running]:
+        """Return the live runs in the queues that share workers with `queue`, the longest running first."""
+        names = {run.queue_name for run in self.running}
+        shared = {name for name in names if self.capacity.shares_workers(queue, name)}
+        return [run for run in self.running if run.queue_name in shared and not run.has_expired]
+
+    @cached_property
+    def finished(self) -> list[Finished]:
+        """The runs that finished last. Read it under `index_scans_only`."""
+        ages = {"age": Now() - F("finished_at"), "since_start": Now() - F("last_attempted_at")}
+        latest = SLICES["completed"].of(self.runs, None).annotate(**ages).values_list(*Finished._fields)
+        return [Finished(*row) for row in latest[:_LATEST_FINISHED]]
 
     @cached_property
     def trend(self) -> Trend:

@@ -24,6 +24,11 @@ def explain_tenant(tenant_id: str | None, *, using: str) -> runs.Explanation:
         return why
     own = policy.inspect_many([scope_key], count_limit=1, using=using)[scope_key]
     why = replace(why, reason=wait.cause, limited_by="tenant", max_other_starts=None)
+    shared = policy.get_default(using=using).queue_limits.get(why.queue or "")
+    if shared and not own.rate:
+        is_shared_cap = shared.cap is not None and own.cap is not None and shared.cap <= own.cap
+        if is_shared_cap if wait.cause == "at_cap" else shared.rate:
+            return replace(why, limited_by="queue_limit")
     if wait.cause == "at_cap":
         return replace(why, running=own.admitted_claimed, cap=own.cap)
     return why if own.rate else replace(why, limited_by="parent", parent=own.parent)

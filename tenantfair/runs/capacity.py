@@ -46,6 +46,10 @@ class Capacity:
         """Return the workers that serve `queue`, or all workers for None."""
         return [each for each in self.workers if queue is None or each.queues is None or queue in each.queues]
 
+    def shares_workers(self, queue: str | None, other: str) -> bool:
+        """Return whether a worker of `queue` also serves `other`."""
+        return any(each.queues is None or other in each.queues for each in self.serving(queue))
+
     def leaves_out(self, queue: str | None) -> bool:
         """Return whether there are workers, and none of them serves `queue`."""
         return bool(self.workers) and not self.serving(queue)

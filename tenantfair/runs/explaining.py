@@ -13,23 +13,31 @@ from datetime import datetime, timedelta
 from typing import Any, Final, Literal
 from uuid import UUID
 
+from django.db.models import F
+from django.db.models.functions import Now
+
 from tenantfair import databases, placement
 from tenantfair.core import values
 from tenantfair.core.reasons import NOT_DUE, Reason
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
 from tenantfair.models import Partition, Run, WorkerStatus
+from tenantfair.policy import get_default
 from tenantfair.policy.boot import synchronize_for_test
 from tenantfair.runs import isolating, serial_keys
 from tenantfair.runs.batches import reading as batches
 from tenantfair.runs.capacity import Capacity, read_capacity
 from tenantfair.runs.explanation import Explanation
+from tenantfair.runs.states import SLICES
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, validate_scope
 
 # Runs ahead are counted up to this number.
 AHEAD_LIMIT: Final = 2000
 # If more tenants than this have unfinished runs, `max_other_starts` is not computed.
 TENANT_LIMIT: Final = 500
+# So many running runs are read to see whether all are long.
+_RUNS_READ: Final = 1000
+_LONG_RUN: Final = timedelta(minutes=1)
 
 
 def explain(run_id: UUID | str, *, using: str | None = None) -> Explanation:
@@ -92,7 +100,7 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
     if moving_to is not None:
         raise databases.InTransit(run_id, explanation)
-    explanation = _with_holder(_with_isolation(now, explanation, database), database)
+    explanation = _with_obstacle(_with_isolation(now, explanation, database), capacity, database)
     return _with_bound(now, _with_waits([explanation], database)[0], capacity, database)
 
 
@@ -100,7 +108,7 @@ def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) 
     """Explain a tenant at `now`; None is the database's clock."""
     capacity = read_capacity(database.alias)
     (explanation,) = _of_tenants(now, [scope_key], capacity, database).values()
-    explanation = _with_holder(_with_isolation(now, explanation, database), database)
+    explanation = _with_obstacle(_with_isolation(now, explanation, database), capacity, database)
     return _with_bound(now, explanation, capacity, database)
 
 
@@ -198,8 +206,18 @@ def _with_moves(explanations: list[Explanation], database: Database) -> Iterator
             yield replace(each, limited_by=limited_by, moved_to=row.moved_to, moving_from=row.moving_from)
 
 
-def _with_holder(why: Explanation, database: Database) -> Explanation:
-    """Add the other tenant that holds most of the shared cap for which the run waits."""
+def _with_obstacle(why: Explanation, capacity: Capacity, database: Database) -> Explanation:
+    """Add what changes the advice: the end of a queue's pause, long runs, or the holder of a shared cap."""
+    if (why.reason, why.limited_by) == ("paused", "queue"):
+        return replace(
+            why, resumes_at=get_default(using=database.alias).queue_pause_ends.get(why.queue or "")
+        )
+    if why.reason == "workers_full":
+        live = SLICES["claimed"].of(Run.objects.using(database.alias), None)
+        with plans.index_scans_only(database.alias):
+            runs = list(live.values_list("queue_name", Now() - F("last_attempted_at"))[:_RUNS_READ])
+        ages = [age for queue, age in runs if age is not None and capacity.shares_workers(why.queue, queue)]
+        return replace(why, has_long_runs=bool(ages) and min(ages) > _LONG_RUN)
     if (why.reason, why.limited_by) == ("at_cap", "queue_limit"):
         with plans.index_scans_only(database.alias):
             holders = database.rows("queue_holder", {"queue": why.queue, "age": timedelta(0)})

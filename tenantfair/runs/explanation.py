@@ -83,6 +83,10 @@ class Explanation:
     behind: int | None = None
     # Whether a signal would wake a scheduled run.
     awaits_signal: bool = False
+    # When the pause of the run's queue ends by itself.
+    resumes_at: datetime | None = None
+    # Whether every run of the busy workers has been running for over a minute.
+    has_long_runs: bool = False
 
     @property
     def sentence(self) -> str:
@@ -122,6 +126,13 @@ class Explanation:
             return _(
                 "Another tenant holds most of it. If its runs hang, cancel them. To keep room for others, cap"
                 " each tenant with QUEUE_CAPS."
+            )
+        if self.resumes_at is not None:
+            return _("If the pause keeps returning, check the service that the queue's tasks call.")
+        if self.has_long_runs:
+            return _(
+                "All their runs have lasted over a minute. If those hang, more workers would hang too: pause"
+                " their task and restart the workers."
             )
         return str(WORDING[self.reason].advice.get(self.limited_by, ""))
 
@@ -239,6 +250,8 @@ def _reason(why: Explanation) -> Iterator[str]:
             yield text % _queue(why) if why.limited_by in {"queue", "queue_limit"} else text
             if why.next_token_at is not None:
                 yield _("The next start is allowed at %s.") % _time(why.next_token_at)
+            if why.resumes_at is not None:
+                yield _("It resumes at %s.") % _time(why.resumes_at)
 
 
 def _key(why: Explanation) -> Iterator[str]:

@@ -18,13 +18,12 @@ pytestmark = [
 ]
 
 MINUTES = 120
-# Each series as its first value and its step per minute. Limits hold tenants back.
+# Each series as its first value and its step per minute. A tenant is paused, but not for a day.
 HEALTHY = {
     "database_up": "1+0",
     **{f'problem{{kind="{kind}"}}': "0+0" for kind in PROBLEM_KINDS},
     **{f'warning{{kind="{kind}"}}': "0+0" for kind in WARNING_KINDS},
     'warning{kind="tenants_paused"}': "1+0",
-    'warning{kind="long_at_cap"}': "1+0",
     'claim_calls_total{result="ok"}': "0+60",
     'claim_calls_total{result="error"}': "3+0",
     "fences_lost_total": "20+0",
@@ -44,6 +43,7 @@ INCIDENTS = {
     "TenantfairQueueUnserved": found("queue_unserved"),
     "TenantfairTenantStalled": found("stalled"),
     "TenantfairWorkersBehind": found("workers_behind"),
+    "TenantfairLongAtLimit": found("long_at_cap"),
     "TenantfairLeasesExpired": found("expired_leases"),
     "TenantfairRunsPoisoned": found("runs_poisoned"),
     "TenantfairTicksFailing": found("schedule_not_firing"),

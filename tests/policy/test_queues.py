@@ -12,6 +12,7 @@ from django.core.management import call_command
 from tenantfair import doctor, monitoring, policy, runs
 from tenantfair.exceptions import InactiveEngine, InvalidOption, StaleVersion
 from tenantfair.models import AuditEntry, Policy, Run
+from tenantfair.monitoring import pacing
 from tenantfair.policy import QueueLimit
 from tenantfair.testing import drain
 from tests.support.factories import claim, run_in, worker_status
@@ -194,3 +195,16 @@ def test_no_name_of_a_limited_queue_can_stop_the_claim(initialised, settings):
 
     settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_LIMITS": {longest + "x": {"cap": 1}}}
     assert any("at most 2600 bytes" in message.msg for message in checks.run_checks())
+
+
+@pytest.mark.parametrize(("options", "reason"), FULL)
+def test_between_two_runs_the_shared_limit_is_still_the_reason(initialised, options, reason):
+    worker_status()
+    policy.limit_queue("llm", **options)
+    add_runs("b", queue_name="llm", wake_at=ago(3600))
+    add_runs("a", 1, "completed", queue_name="llm", finished_at=ago(0))
+    Policy.objects.update(queue_buckets={"llm": ago(3600).isoformat()})
+
+    why = pacing.explain_tenant("b", using="default")
+
+    assert (why.reason, why.limited_by) == (reason, "queue_limit")

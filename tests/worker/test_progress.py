@@ -190,6 +190,20 @@ def test_one_statement_writes_only_what_has_changed():
     assert sorted(Progress.objects.values_list("done", flat=True)) == [0] * 17 + [1]
 
 
+def test_only_a_changed_report_counts_as_recent_progress():
+    context = worker_context()
+    writer = ProgressWriter(context.database, context.leases)
+    changed, _ = (reporting(context, 1, 2, "") for _ in range(2))
+    writer.write()
+    first = Progress.objects.values_list("reported_at", flat=True).distinct().get()
+
+    changed.monitor.meter.latest = checked(2, 2, "")
+    writer.distrust()
+    writer.write()
+
+    assert list(Progress.objects.filter(reported_at__gt=first).values_list("done", flat=True)) == [2]
+
+
 def test_a_report_that_a_crash_has_lost_is_written_again(monkeypatch):
     monkeypatch.setattr(reporter, "_BEAT_SECONDS", 0.1)
     run_id, gate = start()

@@ -6,6 +6,7 @@ It decides nothing. It only leaves out the names that the user may not see.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from typing import Final, Literal, NamedTuple
@@ -15,15 +16,18 @@ from django.utils import timezone
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
+from tenantfair.admin.base.access import unless_denied
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import duration, scope_label
 from tenantfair.admin.base.pauses import all_paused, origin_text, with_end
 from tenantfair.core.display import printable, quoted
+from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Batch, Lease, Partition, PeriodicTask, Policy, Queue, Run, Task, WorkerStatus
-from tenantfair.monitoring import Figures, Problem, findings
+from tenantfair.monitoring import Figures, Problem, Wait, findings, pacing
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind
-from tenantfair.runs.explanation import behind_sentence
+from tenantfair.runs.explanation import Explanation, behind_sentence
+from tenantfair.tenants import TENANTLESS_SCOPE
 
 
 class Alert(NamedTuple):
@@ -103,34 +107,58 @@ def _queue_unserved(problem: Problem, links: Links) -> Alert:
 
 
 def _stalled(problem: Problem, links: Links) -> Alert:
-    text = (
-        _("All threads are busy or reserved, and a tenant has not been served for %s.")
-        if problem.wait and problem.wait.cause == "workers_full"
-        else _("A tenant has not been served for %s despite free threads. Run “manage.py tenantfair_doctor”.")
-    )
-    detail = text % duration(timedelta(seconds=problem.value))
-    return _of_threads(problem, links, _("Work is stalled."), detail)
+    span = duration(timedelta(seconds=problem.value))
+    headline = _("Work may be stalled.") if problem.is_warning else _("Work is stalled.")
+    match problem.wait:
+        case Wait(cause="paused", queue=queue):
+            headline = _("The queue %s keeps being paused.") % quoted(queue or "")
+            detail = _("None of its runs has completed for %s. Check the service that they call.") % span
+            return _of_task(problem, links, headline, detail)
+        case Wait(cause="workers_full"):
+            text = _("All threads are busy or reserved, and a tenant has not been served for %s.")
+        case Wait(cause="at_cap"):
+            text = _("Tenants wait at a cap, and no run has ended or reported progress for %s.")
+        case _:
+            text = _(
+                "A tenant has not been served for %s despite free threads. Run “manage.py tenantfair_doctor”."
+            )
+    return _of_threads(problem, links, headline, text % span)
 
 
 def _workers_behind(problem: Problem, links: Links) -> Alert:
     headline = _growth(problem) if problem.growth else _("The workers are behind.")
     detail = _("A run has waited for a thread for %s.") % _span(problem)
+    if problem.slowdown:
+        text = _("The runs of one task take %s times as long as before. Find out why.")
+        return _of_task(problem, links, headline, f"{detail} {text % number(round(problem.slowdown))}")
+    if problem.scope_key is not None:
+        text = _(
+            "Most due runs are one tenant's, and the others are served. Pause it if they are not wanted."
+        )
+        detail, url = _with_tenant(f"{detail} {text}", problem, links), links.tenant_page(problem.scope_key)
+        return _alert(problem, headline, detail, _("Open the tenant"), url)
     return _of_threads(problem, links, headline, detail, _("Add workers or threads."))
 
 
 def _of_threads(problem: Problem, links: Links, headline: str, detail: str, advice: str = "") -> Alert:
     """Return an alert about a wait. Long runs would fill new workers too, so they get other advice."""
-    if not problem.task_path:
+    if not problem.has_long_runs:
         return _of_workers(problem, links, headline, f"{detail} {advice}".rstrip())
     if name := _tenant(problem.held_by, links):
         text = _(
             "Long runs of the tenant %s hold the threads. If they hang, pause it and restart the workers."
         )
-        advice, remedy, url = text % name, _("Open the tenant"), links.tenant_page(problem.held_by or "")
-    else:
-        advice = _("Long runs hold the threads. If they hang, pause their task and restart the workers.")
-        remedy, url = _("Open the task"), links.page(Task, query=urlencode({"task": problem.task_path}))
-    return _alert(problem, headline, f"{detail} {advice}", remedy, url, _cause(problem, links))
+        url, cause = links.tenant_page(problem.held_by or ""), _cause(problem, links)
+        return _alert(problem, headline, f"{detail} {text % name}", _("Open the tenant"), url, cause)
+    advice = _("Long runs hold the threads. If they hang, pause their task and restart the workers.")
+    return _of_task(problem, links, headline, f"{detail} {advice}")
+
+
+def _of_task(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
+    if not problem.task_path:
+        return _alert(problem, headline, detail, _("Show the tasks"), links.page(Task))
+    url = links.page(Task, query=urlencode({"task": problem.task_path}))
+    return _alert(problem, headline, detail, _("Open the task"), url, _cause(problem, links))
 
 
 def _listener_down(problem: Problem, links: Links) -> Alert:
@@ -248,14 +276,47 @@ def _long_at_cap(problem: Problem, links: Links) -> Alert:
         return _of_threads(
             problem, links, headline, _("A run has waited for a thread for %s.") % _span(problem)
         )
-    headline, url = _("A tenant is at its limit."), ""
-    if problem.wait and links.access.may_view(Partition):
-        is_cap = problem.wait.cause == "at_cap"
-        text = _("The tenant %s is at its cap.") if is_cap else _("The tenant %s is at its rate limit.")
-        headline, url = text % scope_label(problem.wait.scope_key), links.tenant_page(problem.wait.scope_key)
     detail = _("A run has waited for %s, while threads are free.") % _span(problem)
     detail += f" {_growth(problem)}" if problem.growth else ""
-    return _alert(problem, headline, detail, _("Open the tenant"), url)
+    if (why := _limit_of(problem, links)) is None:
+        return _alert(
+            problem, _("A limit holds runs back."), detail, _("Show due runs"), links.runs(state="due")
+        )
+    if why.limited_by == "queue_limit":
+        detail = f"{detail} {why.advice}"
+        return _alert(problem, why.sentence, detail, _("Show the queues"), links.page(Queue))
+    scope_key, headline = why.tenant_id or TENANTLESS_SCOPE, why.sentence
+    if links.access.may_view(Partition) and why.limited_by == "tenant":
+        is_cap = why.reason == "at_cap"
+        text = _("The tenant %s is at its cap.") if is_cap else _("The tenant %s is at its rate limit.")
+        headline = text % scope_label(scope_key)
+    else:
+        detail = _with_tenant(detail, replace(problem, scope_key=scope_key), links)
+    return _alert(
+        problem, headline, f"{detail} {why.advice}", _("Open the tenant"), links.tenant_page(scope_key)
+    )
+
+
+def _limit_of(problem: Problem, links: Links) -> Explanation | None:
+    """Return the explanation of the problem's wait, without what it says about other tenants."""
+    wait, why = problem.wait, None
+    if wait is None:
+        return None
+    with suppress(InvalidTenant), unless_denied(links.access.using):
+        why = pacing.explain_tenant(wait.scope_key or None, using=links.access.using)
+    # The tenant may have an older wait for another reason.
+    if why is None or why.reason != wait.cause or wait.queue not in (None, why.queue):
+        return None
+    is_shared = why.limited_by in {"parent", "queue_limit"}
+    return Explanation(
+        reason=why.reason,
+        subject="tenant",
+        tenant_id=why.tenant_id,
+        queue=why.queue,
+        limited_by=why.limited_by,
+        running=None if is_shared else why.running,
+        cap=why.cap,
+    )
 
 
 def _runs_expired(problem: Problem, links: Links) -> Alert:

@@ -28,6 +28,7 @@ _seconds: Final = duration(0, 365 * DAY)
 # By field of `Thresholds`.
 _HELP: Final = {
     "max_stall": "how long a tenant that could start a run may go without a start",
+    "max_standstill": "how long tenants may wait behind runs of which none ends or reports progress",
     "max_wait": "how long a due run may wait if no pause, cap or rate explains it",
     "max_due": "how many runs may be due",
     "min_workers": "how many workers must be alive",

@@ -19,6 +19,7 @@ from tenantfair.monitoring.findings import (
     schedules,
     slow,
     snapshots,
+    stalls,
     workers,
 )
 from tenantfair.monitoring.findings.records import (
@@ -36,7 +37,7 @@ __all__ = ["KINDS", "PROBLEM_KINDS", "WARNING_KINDS", "Problem", "Thresholds", "
 # Each rule, with the kinds that it finds.
 _RULES: Final[Mapping[Callable[[Figures, Thresholds], Iterator[Problem]], set[Kind]]] = {
     workers.missing: {"no_worker", "too_few_workers"},
-    workers.stalls: {"queue_unserved", "stalled"},
+    stalls.worst: {"queue_unserved", "stalled"},
     workers.long_waits: {"long_wait"},
     workers.counts: {"expired_leases", "backlog"},
     workers.listeners: {"listener_down"},
@@ -95,11 +96,13 @@ def find(
     with index_scans_only(figures.using):
         found = [each for rule in rules for each in rule(figures, thresholds or Thresholds())]
     wanted = [each for each in found if each.kind in kinds]
-    # A backlog behind the long runs that a stall names is the same incident.
-    repeated = {
-        ("workers_behind", each.task_path) for each in wanted if each.kind == "stalled" and each.task_path
-    }
-    wanted = [each for each in wanted if (each.kind, each.task_path) not in repeated]
+    # A backlog behind a stall is the same incident, and more workers would not end it.
+    stalled = {each.wait.queue for each in wanted if each.kind == "stalled" and each.wait}
+    wanted = [
+        each
+        for each in wanted
+        if not (each.kind == "workers_behind" and each.wait and each.wait.queue in stalled)
+    ]
     return sorted(wanted, key=lambda each: (each.is_warning, KINDS.index(each.kind)))
 
 

@@ -9,8 +9,7 @@ warning about that tenant, unless the thresholds are strict.
 
 from __future__ import annotations
 
-import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -23,7 +22,9 @@ from tenantfair.db import Database
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, PAST_FAILURES
 from tenantfair.monitoring import activity
+from tenantfair.monitoring.completions import is_pruned
 from tenantfair.monitoring.figures import Figures
+from tenantfair.monitoring.findings.culprits import majority
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
 from tenantfair.monitoring.retries import read_repeating
 from tenantfair.runs import serial_keys
@@ -35,6 +36,9 @@ EXAMINED: Final = 200
 _PASSED_OVER: Final = 5000
 # So many tenants with the most failures are judged one by one.
 _JUDGED_TENANTS: Final = 10
+# So many tasks with failures are looked at, and so many of the broken ones are judged.
+_JUDGED_TASKS: Final = 1000
+_JUDGED_BROKEN_TASKS: Final = 10
 # Fewer failures are no problem, whatever their share.
 _FEWEST_FAILURES: Final = 5
 # A smaller fraction of the finished runs is never "rising".
@@ -45,6 +49,8 @@ _TENANT_PERCENT: Final = 50
 _ENDLESS: Final = 25
 _RECENT: Final = timedelta(minutes=RECENT_MINUTES)
 _OLDEST_FAILURE: Final = timedelta(hours=1)
+# A task that has not failed for so long is no longer called broken, or one that was removed would stay so.
+_BROKEN_AT_MOST: Final = timedelta(days=2)
 _LONGEST_NAME: Final = 300
 
 Row = dict[str, Any]
@@ -117,6 +123,9 @@ def lasting(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         found = _of_stored(figures, latest, None, percent) or _of_counted(figures, percent)
     else:
         found = _of_service(figures, latest, percent)
+    if figures.among is None and (not found or found.is_contained):
+        broken = _of_broken_tasks(figures, thresholds.is_strict("runs_failing"))
+        found = min([*filter(None, [found]), *broken], key=lambda each: each.is_contained, default=None)
     if not found and figures.among is None:
         own = _of_any_tenant(figures, latest, max(percent, _TENANT_PERCENT))
         found = replace(own, is_contained=True) if own else _of_counted(figures, percent)
@@ -127,7 +136,8 @@ def lasting(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 def _of_service(figures: Figures, latest: Sequence[Row], percent: int) -> Problem | None:
     """Judge the failures of all tenants, and then again without the tenant that has the most."""
     found = _of_stored(figures, latest, None, percent)
-    if not found or not (worst := _of_worst_tenant(_ongoing(latest, figures.now), figures)):
+    ongoing = _ongoing(latest, figures.now)
+    if not found or not (worst := _of_worst_tenant(ongoing, figures)):
         return found
     tenant = worst[0]["scope_key"]
     if len(latest) == EXAMINED:
@@ -135,7 +145,12 @@ def _of_service(figures: Figures, latest: Sequence[Row], percent: int) -> Proble
     others = [row for row in latest if row["scope_key"] != tenant]
     if of_others := _of_stored(figures, others[:EXAMINED], None, percent, len(latest) - len(others)):
         return found if found.task_path == of_others.task_path and found.scope_key is None else of_others
-    return replace(found, scope_key=tenant, is_contained=True)
+    return _contained(found, ongoing)
+
+
+def _contained(found: Problem, rows: Sequence[Row]) -> Problem:
+    """Return the finding as a warning, which names a tenant only if that has most of the runs."""
+    return replace(found, is_contained=True, scope_key=majority(row["scope_key"] for row in rows) or None)
 
 
 def _of_any_tenant(figures: Figures, latest: Sequence[Row], percent: int) -> Problem | None:
@@ -155,28 +170,28 @@ def _of_stored(
         since = latest[-1]["at"]
     enough = len(failed) * 100 // percent if percent else 0
     completed = _stored_completed(figures, scope_key, since, max(enough, EXAMINED) + passed_over)
-    is_pruned = _is_pruned("completed", max(figures.now - since, _RECENT))
+    are_pruned = is_pruned("completed", max(figures.now - since, _RECENT))
     # Workers count for all tenants together, so for one tenant this is too many, and only a last resort.
-    if _has_activity(figures) and (scope_key is None or is_pruned):
+    if _has_activity(figures) and (scope_key is None or are_pruned):
         points = activity.series("hour", using=figures.using)
         completed = max(completed, sum(point.completed for point in points if point.start >= since))
-        if is_cut and is_pruned:
+        if is_cut and are_pruned:
             # The failures that were read may span less than one point, so the recent proportion is used.
             counted, ended = _outcomes(points[-RECENT_MINUTES:])
             completed = max(completed, (ended - counted) * len(failed) // max(counted, len(failed)))
     finished = len(failed) + completed
     if 100 * len(failed) > percent * finished:
         text, most = _share(len(failed), finished, percent), percent * finished // 100
-        return of_runs("runs_failing", failed, text, figures, threshold=most, since=since, is_cut=is_cut)
-    if scope_key is None and (of_task := _of_broken_task(figures, failed, since)):
-        text = f"Failed lately: {len(of_task)} runs of a task, and none of its runs completed."
-        return of_runs("runs_failing", of_task, text, figures, since=since, is_cut=is_cut)
+        found = of_runs("runs_failing", failed, text, figures, threshold=most, since=since, is_cut=is_cut)
+        # The commonest of many failing tasks is not their cause.
+        is_of_task = majority(row["task_path"] for row in failed)
+        return found if is_of_task else replace(found, message=text, task_path="", error="")
     return None
 
 
 def _of_counted(figures: Figures, percent: int) -> Problem | None:
     """Judge the failures that workers have counted, for runs that are pruned before they can be examined."""
-    if not _is_pruned("failed", _RECENT) or not _has_activity(figures):
+    if not is_pruned("failed", _RECENT) or not _has_activity(figures):
         return None
     recent = activity.series("hour", using=figures.using)[-RECENT_MINUTES:]
     (failed, finished), since = _outcomes(recent), recent[0].start
@@ -194,24 +209,36 @@ def _share(failed: int, finished: int, percent: int) -> str:
     return f"Failed lately: {failed} of {finished} finished runs, more than {percent} %."
 
 
-def _is_pruned(state: str, age: timedelta) -> bool:
-    """Return whether workers delete the runs of a state before they have this age."""
-    return get_settings().retention.get(state, math.inf) < age.total_seconds()
-
-
 def _has_activity(figures: Figures) -> bool:
     return "tenantfair_activitybucket" in figures.readable
 
 
-def _of_broken_task(figures: Figures, failed: Sequence[Row], since: datetime) -> list[Row]:
-    """Return the failures of a task whose runs all fail, among the many runs of others that complete."""
-    if not (completed := _latest_completed(figures, since)):
-        return []
-    # Before the oldest completed run that was read, others may be unread or pruned.
-    working, known_from = {task_path for task_path, _ in completed}, completed[-1][1]
-    broken = [row for row in failed if row["task_path"] not in working and row["at"] >= known_from]
-    broken = broken and _with_commonest("task_path", broken)
-    return broken if len(broken) >= _FEWEST_FAILURES else []
+def _of_broken_tasks(figures: Figures, is_strict: bool) -> Iterator[Problem]:
+    """Judge each task whose last runs have all failed, however many runs of other tasks complete."""
+    kept = get_settings().retention.get("completed")
+    params = {
+        "fewest": _FEWEST_FAILURES,
+        "recent": _BROKEN_AT_MOST,
+        "retention": None if kept is None else timedelta(seconds=kept),
+        "tasks": _JUDGED_TASKS,
+        "most_broken": _JUDGED_BROKEN_TASKS,
+        "examined": EXAMINED,
+    }
+    by_task = defaultdict(list)
+    for row in Database(figures.using).dicts("broken_tasks", params):
+        by_task[row["task_path"]].append(row)
+    for rows in by_task.values():
+        few = rows[:_FEWEST_FAILURES]
+        # As in `_ongoing`, but a rare task may not run again for long.
+        if few[0]["age"] > max(_OLDEST_FAILURE, (few[-1]["age"] - few[0]["age"]) / 2):
+            continue
+        is_cut = len(rows) == EXAMINED
+        text = f"The last {_counted(rows, is_cut)} runs of a task have all failed."
+        found = of_runs(
+            "runs_failing", rows, text, figures, since=figures.now - rows[-1]["age"], is_cut=is_cut
+        )
+        of_others = len(rows) - len(_of_worst_tenant(rows, figures))
+        yield found if is_strict or of_others >= _FEWEST_FAILURES else _contained(found, rows)
 
 
 def _latest_completed(figures: Figures, since: datetime) -> list[tuple[str, datetime]]:
@@ -280,9 +307,7 @@ def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         tenant = worst[0]["scope_key"] if worst else None
         of_others = [row for row in looping if row["scope_key"] != tenant]
         if not (is_strict or _is_much_of_their_tasks(figures, of_others)):
-            found = replace(
-                found, is_contained=True, scope_key=tenant if 2 * len(worst) > len(looping) else None
-            )
+            found = _contained(found, looping)
         yield found
 
 

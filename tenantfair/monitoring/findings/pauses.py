@@ -8,7 +8,6 @@ from datetime import datetime
 from functools import partial
 from typing import Final
 
-from tenantfair import policy
 from tenantfair.core.display import quoted
 from tenantfair.models import Partition
 from tenantfair.monitoring import origins
@@ -21,7 +20,7 @@ MOST_TENANTS: Final = 100
 
 def of_policy(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find a pause of all tenants, and paused queues and tasks."""
-    default = policy.get_default(using=figures.using)
+    default = figures.policy
     if default.paused:
         find = partial(origins.of_tenants, [None])
         yield _paused("domain_paused", "All tenants are paused", 1, find, figures)

@@ -56,6 +56,7 @@ PROBLEM_KINDS: Final[tuple[Kind, ...]] = get_args(ProblemKind)
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 # These problems are only warnings while the rest of the service works: see `Problem.is_contained`.
 _CONTAINABLE: Final[tuple[Kind, ...]] = (
+    "stalled",
     "runs_failing",
     "retry_loop",
     "schedule_not_firing",
@@ -64,7 +65,7 @@ _CONTAINABLE: Final[tuple[Kind, ...]] = (
 WARNING_KINDS: Final[tuple[Kind, ...]] = _CONTAINABLE + get_args(WarningKind)
 
 # The thresholds that are durations. The others are integers.
-DURATIONS: Final = ("max_stall", "max_wait", "max_run_time", "max_batch_age")
+DURATIONS: Final = ("max_stall", "max_standstill", "max_wait", "max_run_time", "max_batch_age")
 
 # Failures are judged over this many minutes.
 RECENT_MINUTES: Final = 5
@@ -89,6 +90,8 @@ class Thresholds:
 
     # How long a tenant that could start a run may go without a start.
     max_stall: timedelta | None = timedelta(minutes=1)
+    # How long tenants may wait behind runs of which none ends or reports progress.
+    max_standstill: timedelta | None = timedelta(minutes=5)
     # How long a due run may wait if no limit explains it.
     max_wait: timedelta | None = None
     max_due: int | None = None
@@ -124,10 +127,25 @@ class Thresholds:
 
     def is_strict(self, kind: Kind) -> bool:
         """Return whether the caller has named `kind`, or has changed its threshold."""
+        if kind == "stalled" and self._has_own_limits:
+            return True
         name = THRESHOLD_OF.get(kind)
         return kind in self.strict or (
             name is not None and getattr(self, name) != getattr(Thresholds(), name)
         )
+
+    @property
+    def fails_on_standstill(self) -> bool:
+        """Whether `max_standstill` gives a problem. Its default does not overrule the caller's own limits."""
+        return self._is_given("max_standstill") or not self._has_own_limits
+
+    @property
+    def _has_own_limits(self) -> bool:
+        return self._is_given("max_stall") or self._is_given("max_run_time")
+
+    def _is_given(self, duration: str) -> bool:
+        # By identity, so that a value counts as given even if it equals the default.
+        return getattr(self, duration) is not getattr(Thresholds(), duration)
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +177,7 @@ class Problem:
     origin: Origin | None = None
     # When the last of the tenants' pauses ends, if each has an end.
     until: datetime | None = None
-    # Whether it affects only one tenant or a few runs, which makes it a warning.
+    # Whether it affects only one tenant or a few runs, or may be long work. That makes it a warning.
     is_contained: bool = False
     # The tenant whose long runs of `task_path` hold the threads or the shared cap that `wait` is for.
     held_by: str | None = None
@@ -167,6 +185,10 @@ class Problem:
     growth: float = 0
     # The runs that wait for the serial keys of the poisoned ones.
     behind: int = 0
+    # Whether long runs hold most of the threads that `wait` is for.
+    has_long_runs: bool = False
+    # How many times as long as before the runs of `task_path` take, if that causes the backlog.
+    slowdown: float = 0
 
     @property
     def is_warning(self) -> bool:

@@ -10,8 +10,8 @@ from typing import Final
 from tenantfair.db import Database
 from tenantfair.models.batches import BATCH_STATE, Batch
 from tenantfair.monitoring.figures import Figures
+from tenantfair.monitoring.findings.culprits import with_holder, with_slowed_task
 from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
-from tenantfair.monitoring.findings.workers import with_holder
 from tenantfair.monitoring.loads import TenantLoad, Wait
 
 _LONG_WAIT: Final = timedelta(minutes=15)
@@ -58,15 +58,32 @@ def starts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         if _is_behind(tenant, wait, is_growing=growth > 0, is_shrinking=is_shrinking)
     ]
     late.sort(key=lambda wait: wait.since)
-    for_threads = (wait for wait in late if wait.cause in _FOR_THREADS)
-    if figures.among is None and (wait := next(for_threads, None)):
-        found = _of_wait("workers_behind", "for a thread", wait, growth)
-        yield with_holder(found, figures, timedelta(seconds=found.threshold))
+    if figures.among is None and (for_threads := [wait for wait in late if wait.cause in _FOR_THREADS]):
+        yield _with_cause(
+            _of_wait("workers_behind", "for a thread", for_threads[0], growth), for_threads, figures
+        )
     limited = (wait for wait in late if wait.cause == "at_cap" or (growth and wait.cause == "rate_limited"))
     if held := next(_behind_a_held_cap(figures, thresholds), None):
         yield held
     elif wait := next((wait for wait in limited if wait.workers == "awaiting_turn"), None):
-        yield _of_wait("long_at_cap", f"at a limit ({wait.cause}), while threads are free", wait, growth)
+        where = f" in the queue {wait.queue!r}" if wait.queue else ""
+        yield _of_wait(
+            "long_at_cap", f"at a limit ({wait.cause}){where}, while threads are free", wait, growth
+        )
+
+
+def _with_cause(found: Problem, late: list[Wait], figures: Figures) -> Problem:
+    """Add what fills the threads, unless there are simply too few."""
+    if (held := with_holder(found, figures, timedelta(seconds=found.threshold))).has_long_runs:
+        return held
+    if (slowed := with_slowed_task(found, figures)).slowdown:
+        return slowed
+    # The others are served in time, so more threads would go to this tenant alone.
+    first = late[0].scope_key
+    due = next(int(tenant.backlog) for tenant in figures.tenants if tenant.scope_key == first)
+    if first and all(wait.scope_key == first for wait in late) and 2 * due > int(figures.totals.due):
+        return replace(found, message=f"{found.message} Most due runs are one tenant's.", scope_key=first)
+    return found
 
 
 def _behind_a_held_cap(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
@@ -87,7 +104,7 @@ def _behind_a_held_cap(figures: Figures, thresholds: Thresholds) -> Iterator[Pro
                     f" Another tenant's long runs of {task} hold it."
                 )
                 found = Problem("long_at_cap", seconds, most.total_seconds(), message, wait)
-                yield replace(found, task_path=task, held_by=holder)
+                yield replace(found, task_path=task, held_by=holder, has_long_runs=True)
 
 
 def _is_behind(tenant: TenantLoad, wait: Wait, *, is_growing: bool, is_shrinking: bool) -> bool:

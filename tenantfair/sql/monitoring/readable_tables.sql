@@ -2,6 +2,6 @@
 SELECT name
 FROM unnest(ARRAY[
     'tenantfair_activitybucket', 'tenantfair_auditentry', 'tenantfair_failurebucket', 'tenantfair_periodictask',
-    'tenantfair_periodictick', 'tenantfair_batch', 'tenantfair_survey'
+    'tenantfair_periodictick', 'tenantfair_batch', 'tenantfair_progress', 'tenantfair_survey'
 ]) AS name
 WHERE has_table_privilege(name, 'SELECT')

@@ -344,3 +344,71 @@ def test_a_loop_is_a_problem_only_if_it_is_widespread(tenants, in_a_row, complet
     add_runs("acme", completed, "completed", finished_at=ago(0))
 
     assert levels() == expected
+
+
+def busy_site():
+    """Let more runs of another task have completed than any rule examines."""
+    add_runs("zzz", 1, "completed")
+    completed = {"tenant_id": "zzz", "task_path": "shop.other", "status": "completed", "finished_at": ago(0)}
+    Run.objects.bulk_create(Run(**completed) for _ in range(10 * failures.EXAMINED + 1))
+
+
+DAY = 24 * 60
+
+
+@pytest.mark.parametrize(
+    ("minutes_ago", "completed_ago", "is_broken"),
+    [
+        pytest.param([20] * 5, None, True, id="a burst"),
+        pytest.param([20] * 5, 30, True, id="after its last completed run"),
+        pytest.param([20] * 5, 10, False, id="one has completed since"),
+        pytest.param([20, 20, 20, 20, 40], 30, False, id="too few in a row"),
+        pytest.param([90] * 5, None, False, id="stopped"),
+        pytest.param([days * DAY + 600 for days in range(5)], None, True, id="every night"),
+        pytest.param([days * 30 * DAY + 3 * DAY for days in range(5)], None, False, id="long ago"),
+    ],
+)
+def test_a_rare_task_is_judged_by_its_own_last_runs(monkeypatch, minutes_ago, completed_ago, is_broken):
+    monkeypatch.setattr(failures, "EXAMINED", 20)
+    busy_site()
+    fail(minutes_ago, tenant=None, task_path="shop.invoice")
+    if completed_ago:
+        add_runs("acme", 1, "completed", task_path="shop.invoice", finished_at=ago(60 * completed_ago))
+
+    assert [each.task_path for each in monitoring.problems()] == ["shop.invoice"] * is_broken
+
+
+def test_one_tenants_flood_of_failures_does_not_hide_a_task_that_is_broken_for_all(monkeypatch):
+    monkeypatch.setattr(failures, "EXAMINED", 20)
+    busy_site()
+    for tenant in "abcdef":
+        fail([20], tenant, task_path="shop.invoice")
+    add_runs("acme", 100, "failed", finished_at=ago(0))
+
+    assert [each.task_path for each in monitoring.problems(kinds=["runs_failing"])] == ["shop.invoice"]
+
+
+@pytest.mark.parametrize("by_hand", [False, True])
+def test_a_task_is_not_broken_because_its_completed_runs_were_pruned(keep, by_hand):
+    if not by_hand:
+        keep(completed="1h")
+        add_runs("zzz", 1, "completed")
+    add_runs("zzz", 1, "completed", task_path="shop.other", finished_at=ago(0))
+    fail([10, 200, 400, 600, 800], tenant=None, task_path="shop.invoice")
+
+    assert not monitoring.problems()
+
+
+@pytest.mark.parametrize(("tenants", "named"), [("aaabc", "a"), ("aabbc", None)])
+def test_a_warning_names_a_tenant_only_if_that_has_most_of_the_failures(tenants, named):
+    for tenant in tenants:
+        fail([0], tenant)
+
+    assert levels() == ([], [("runs_failing", named)])
+
+
+def test_no_task_is_named_if_many_fail():
+    for task in "abcdef":
+        fail([0], None, task_path=task)
+
+    assert found()["runs_failing"].task_path == ""

@@ -174,9 +174,11 @@ def test_starts_on_other_workers_do_not_hide_a_stall_or_its_cause():
     ("tenants", "minutes", "expected"),
     [("abcd", 10, []), ("abcd", 40, ["stalled"]), ("aaaa", 40, []), ([None] * 4, 40, ["stalled"])],
 )
-def test_tenants_that_hold_the_threads_are_stalled_once_all_runs_are_slow(tenants, minutes, expected):
+def test_with_a_given_limit_tenants_that_hold_the_threads_are_stalled_once_all_runs_are_slow(
+    tenants, minutes, expected
+):
     report_worker(busy=4)
     running(tenants, 60 * minutes)
     add_runs(list(tenants), wake_at=ago(300))
 
-    assert kinds() == expected
+    assert kinds(max_stall=MINUTE) == expected

@@ -1,0 +1,49 @@
+"""Applies the health check's rule for stalls to every tenant, and describes what it finds."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from functools import cached_property
+
+from tenantfair.db import Database
+from tenantfair.db.plans import index_scans_only
+from tenantfair.monitoring import Figures, Thresholds
+from tenantfair.monitoring.findings import stalls
+from tenantfair.runs.capacity import Capacity, read_capacity
+
+
+class _AllTenants(Figures):
+    """A reading that measures each tenant with a due run. It needs no right on the workers' tables."""
+
+    @cached_property
+    def capacity(self) -> Capacity:
+        return read_capacity(self.using) if self._database.value("may_read_workers") else Capacity(())
+
+    @property
+    def has_workers(self) -> bool:
+        return bool(self.capacity.workers)
+
+    def _candidates(self) -> tuple[set[str], bool]:
+        due = self.runs.filter(status="running", wake_at__lte=self.now).order_by()
+        return set(due.values_list("scope_key", flat=True).distinct()), True
+
+
+def examples(database: Database, thresholds: Thresholds) -> dict[str, list[str]]:
+    """Return, by kind, a line for each stalled tenant or queue. A warning is no finding."""
+    found: dict[str, list[str]] = defaultdict(list)
+    waits = []
+    with index_scans_only(database.alias):
+        for problem in stalls.every(_AllTenants(database.alias), thresholds):
+            if problem.is_warning or problem.wait is None:
+                continue
+            if problem.wait.cause == "paused":  # its runs need not be due
+                found[problem.kind].append(problem.message)
+            else:
+                waits.append((problem.kind, problem.wait.scope_key, problem.wait.queue))
+    if waits:
+        params = dict(
+            zip(("kinds", "scope_keys", "queues"), map(list, zip(*waits, strict=True)), strict=True)
+        )
+        for kind, example in database.rows("doctor_stalled", params):
+            found[kind].append(example)
+    return found

@@ -1,0 +1,55 @@
+"""Decides whether a finding names a tenant or a task. It does so only for one that has most of the runs."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
+from datetime import timedelta
+from typing import Final
+
+from tenantfair.monitoring.completions import read_completions
+from tenantfair.monitoring.figures import Figures
+from tenantfair.monitoring.findings.records import Problem
+
+# A task has slowed down if its runs take so many times as long as they did this long ago.
+_SLOWDOWN: Final = 3
+_EARLIER: Final = timedelta(minutes=30)
+
+
+def majority(names: Iterable[str], among: int | None = None) -> str:
+    """Return the name that makes up more than half of `names`, or of `among` runs; otherwise ""."""
+    counts = Counter(names)
+    whole = counts.total() if among is None else among
+    return next((name for name, count in counts.items() if 2 * count > whole), "")
+
+
+def with_holder(problem: Problem, figures: Figures, longer_than: timedelta) -> Problem:
+    """Add the task and the tenant whose long runs hold most of the threads that the problem's wait is for."""
+    if problem.wait is None or problem.wait.cause not in {"workers_full", "at_cap"}:
+        return problem
+    running = figures.running_beside(problem.wait.queue)
+    long = [run for run in running if run.age > longer_than]
+    if 2 * len(long) <= len(running):
+        return problem
+    held_by = majority((run.scope_key for run in long), len(running)) or None
+    task = majority(run.task_path for run in long if held_by in (None, run.scope_key))
+    message = f"{problem.message} Long runs{task and ' of '}{task} hold the threads."
+    return replace(problem, message=message, task_path=task, held_by=held_by, has_long_runs=True)
+
+
+def with_slowed_task(problem: Problem, figures: Figures) -> Problem:
+    """Add the task that holds most of the threads, if it has become much slower."""
+    running = figures.running_beside(problem.wait and problem.wait.queue)
+    if not (task := majority(run.task_path for run in running)):
+        return problem
+    now, earlier = (
+        read_completions([task], figures.using, before=before).get(task)
+        for before in (timedelta(0), _EARLIER)
+    )
+    if not (now and now.duration and earlier and earlier.duration):
+        return problem
+    if (factor := now.duration / earlier.duration) < _SLOWDOWN:
+        return problem
+    message = f"{problem.message} Runs of {task} take {factor:.0f} times as long as before."
+    return replace(problem, message=message, task_path=task, slowdown=factor)

@@ -1,0 +1,57 @@
+-- The latest failures of each task that has failed `fewest` times since its last completed run, and once within `recent`.
+-- It steps from one task to the next in tenantfair_run_task_failures, so that no task's runs hide another's.
+--
+-- A failure counts only while a run that completed after it would still be stored. `retention` is the age at which
+-- workers delete those. For pruning by hand, the oldest completed run stands in, beyond the last hour.
+WITH RECURSIVE task (prefix, steps) AS (
+    SELECT ''::text, 0
+    UNION ALL
+    SELECT next.prefix, task.steps + 1
+    FROM task
+    CROSS JOIN LATERAL (
+        SELECT left(task_path, 255) AS prefix FROM tenantfair_run
+        WHERE (status = 'failed' OR poisoned_at IS NOT NULL) AND left(task_path, 255) > task.prefix
+        ORDER BY 1 LIMIT 1
+    ) AS next
+    WHERE task.steps < %(tasks)s
+),
+known AS MATERIALIZED (
+    SELECT greatest(
+        statement_timestamp() - %(retention)s::interval, least(finished_at, statement_timestamp() - interval '1 hour')
+    ) AS since
+    FROM tenantfair_run
+    WHERE status BETWEEN 'completed' AND 'completed' AND finished_at IS NOT NULL AND batch_id IS NULL
+    ORDER BY status, finished_at AT TIME ZONE 'UTC' LIMIT 1
+),
+broken AS MATERIALIZED (
+    SELECT task.prefix, unbroken.until
+    FROM task
+    CROSS JOIN known
+    CROSS JOIN LATERAL (
+        SELECT greatest(known.since, (
+            SELECT finished_at FROM tenantfair_run
+            WHERE status = 'completed' AND num_nulls(finished_at) = 0 AND left(task_path, 255) BETWEEN task.prefix AND task.prefix
+            ORDER BY left(task_path, 255) DESC, finished_at DESC LIMIT 1
+        )) AS until
+        OFFSET 0
+    ) AS unbroken
+    CROSS JOIN LATERAL (
+        SELECT count(*) FILTER (WHERE at > unbroken.until) AS number, max(at) AS last_at
+        FROM (
+            SELECT coalesce(finished_at, poisoned_at) AS at FROM tenantfair_run
+            WHERE (status = 'failed' OR poisoned_at IS NOT NULL) AND left(task_path, 255) BETWEEN task.prefix AND task.prefix
+            ORDER BY left(task_path, 255) DESC, coalesce(finished_at, poisoned_at) DESC LIMIT %(fewest)s
+        ) AS latest
+    ) AS failures
+    WHERE failures.number = %(fewest)s AND failures.last_at > statement_timestamp() - %(recent)s::interval
+    ORDER BY failures.last_at DESC LIMIT %(most_broken)s
+)
+SELECT latest.pk, latest.task_path, latest.scope_key, statement_timestamp() - latest.at AS age
+FROM broken
+CROSS JOIN LATERAL (
+    SELECT id AS pk, task_path, scope_key, coalesce(finished_at, poisoned_at) AS at FROM tenantfair_run
+    WHERE (status = 'failed' OR poisoned_at IS NOT NULL) AND left(task_path, 255) BETWEEN broken.prefix AND broken.prefix
+    ORDER BY left(task_path, 255) DESC, coalesce(finished_at, poisoned_at) DESC LIMIT %(examined)s
+) AS latest
+WHERE latest.at > broken.until
+ORDER BY latest.at DESC

@@ -1,0 +1,76 @@
+"""What the banner, the health check, the doctor and the alert rules say about the database now."""
+
+import json
+from io import StringIO
+
+import yaml
+from django.core.management import CommandError, call_command
+
+from tenantfair import doctor, monitoring
+from tenantfair.monitoring import prometheus
+from tests.monitoring.situations.table import TASK
+from tests.support.admin_pages import DASHBOARD_URL
+from tests.support.monitoring.alerting import RULES_FILE, promtool
+
+# The banner has one line for both findings of an incident.
+_MERGED_INTO = {"stalled": "no_worker", "runs_failing": "failures_rising"}
+# The banner has these only if the situation lists them: advice, and a culprit.
+_ONLY_IF_RIGHT = ("Add workers", "acme", "globex", "customer-", TASK)
+
+
+def assert_people_are_told(situation, client):
+    """Check the banner and the health check."""
+    problems, warnings, words = situation.problems, situation.warnings, situation.words
+    assert health("--show-tenants")[:3] == (int(bool(problems)), problems, warnings)
+
+    banner = client.get(DASHBOARD_URL).context["alerts"]
+    lines = [(kind, "error") for kind in problems if _MERGED_INTO.get(kind) not in problems]
+    assert [(line.kind, line.level) for line in banner] == lines + [(kind, "warning") for kind in warnings]
+    text = " ".join(f"{line.headline} {line.detail} {line.cause}" for line in banner)
+    assert [word for word in words if word not in text] == []
+    assert [word for word in _ONLY_IF_RIGHT if word in text and word not in words] == []
+    assert all(client.get(line.url).status_code == 200 for line in banner)
+
+    assert "acme" not in health()[-1]
+    assert "acme" not in words or "acme" in health("--show-tenants")[-1]
+
+
+def assert_the_doctor_agrees(situation):
+    shared = {"stalled", "queue_unserved"}
+    assert {each.id for each in doctor.examine().findings} & shared == set(situation.problems) & shared
+
+
+def health(*options):
+    """Return the exit code, the kinds of the problems and of the warnings, and both as text."""
+    out, code = StringIO(), 0
+    try:
+        call_command("tenantfair_health", "--format=json", "--timeout=1m", *options, stdout=out)
+    except CommandError as error:
+        code = error.returncode
+    found = [json.loads(out.getvalue())[name] for name in ("problems", "warnings")]
+    return code, *([each["kind"] for each in part] for part in found), str(found)
+
+
+def gauges():
+    """Return the series of a scrape, as they would be if they stayed the same for 25 hours."""
+    series = []
+    for gauge, value, values in prometheus.samples(monitoring.read(), top_tenants=0):
+        labels = "".join(f',{name}="{each}"' for name, each in zip(gauge.labels, values, strict=True))
+        series.append({"series": f'{gauge.name}{{database="default"{labels}}}', "values": f"{value:f}+0x25"})
+    return series
+
+
+def assert_alerts_fire(situation, file):
+    """Check that only the situation's alerts fire if it lasts."""
+    firing = {
+        "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
+        "eval_time": "25h",
+        "exp_samples": [
+            {"labels": f'{{alertname="Tenantfair{alert}"}}', "value": 1} for alert in situation.alerts
+        ],
+    }
+    case = {"interval": "1h", "input_series": gauges(), "promql_expr_test": [firing]}
+    file.write_text(
+        yaml.safe_dump({"rule_files": [str(RULES_FILE)], "evaluation_interval": "1h", "tests": [case]})
+    )
+    promtool("test", "rules", file)

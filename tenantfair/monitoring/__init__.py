@@ -9,6 +9,7 @@ from tenantfair.monitoring.activity import FailureGroup, Point, failure_groups, 
 from tenantfair.monitoring.figures import Figures, Totals, order_tenants, rank, read, totals, worst_waits
 from tenantfair.monitoring.findings import Problem, Thresholds, problems, warnings
 from tenantfair.monitoring.loads import Count, TenantLoad, Wait
+from tenantfair.monitoring.wanted import wanted_threads
 from tenantfair.monitoring.workers import request_drain
 
 __all__ = [
@@ -31,6 +32,7 @@ __all__ = [
     "request_drain",
     "series",
     "totals",
+    "wanted_threads",
     "warnings",
     "worst_waits",
 ]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
@@ -22,7 +22,7 @@ from tenantfair import databases
 from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES
 from tenantfair.core.task_options import Seconds
 from tenantfair.db.dedicated import reading_within
-from tenantfair.exceptions import ConfigurationError
+from tenantfair.exceptions import ConfigurationError, InvalidOption
 from tenantfair.metrics import CONTENT_TYPE
 from tenantfair.metrics.exposition import registry_of
 from tenantfair.metrics.readings import Readings
@@ -30,6 +30,7 @@ from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.findings import KINDS, PROBLEM_KINDS, WARNING_KINDS, find
 from tenantfair.monitoring.shared_gauges import recent_or_new
 from tenantfair.monitoring.survey import LEADERS
+from tenantfair.monitoring.wanted import queue_names, wanted_threads
 from tenantfair.quantities import is_integer, read_seconds, shown
 from tenantfair.telemetry.logs import EventLog
 
@@ -96,15 +97,20 @@ GAUGES: Final = (
     STALL,
     TENANT_WAIT,
 )
+# Only a collector with `queues` has this gauge.
+WANTED: Final = Gauge(
+    "tenantfair_wanted_threads", "Running runs plus those that could start now.", ("queue",)
+)
 
 RUN_STATES: Final = ("due", "running", "scheduled", "waiting", "failed", "poisoned")
 
 
-def samples(figures: Figures, top_tenants: int) -> Iterator[Sample]:
+def samples(figures: Figures, top_tenants: int, queues: Sequence[str] = ()) -> Iterator[Sample]:
     """Yield the value of every gauge, from one reading of a database."""
     totals, worst = figures.totals, figures.worst_waits()
     runs = {state: getattr(totals, state) for state in RUN_STATES}
-    counts = (*runs.values(), totals.expired_leases, totals.tenants)
+    wanted = wanted_threads(queues, using=figures.using) if queues else {}
+    counts = (*runs.values(), totals.expired_leases, totals.tenants, *wanted.values())
     yield Sample(UP, 1)
     yield Sample(EXACT, figures.is_complete and all(count.is_exact for count in counts))
     yield Sample(PAUSED, totals.is_paused)
@@ -116,6 +122,8 @@ def samples(figures: Figures, top_tenants: int) -> Iterator[Sample]:
     yield Sample(WORKERS, totals.live_workers)
     yield Sample(THREADS, totals.busy_threads, ("busy",))
     yield Sample(THREADS, max(0, totals.threads - totals.busy_threads), ("idle",))
+    for queue, count in wanted.items():
+        yield Sample(WANTED, count.value, (queue,))
     yield Sample(LISTENERS, totals.listeners_up, ("up",))
     yield Sample(LISTENERS, totals.listeners_down, ("down",))
     for cause in CAUSES:
@@ -142,14 +150,20 @@ class DomainCollector(Collector):
     """Reads the gauges of each database at a scrape. Creating or registering it opens no connection.
 
     `using` is an alias or several; by default, all databases of tenantfair. `top_tenants` adds the waits of
-    that many tenants of each database, with their ids as labels. A database that fails, or has not answered
-    after `timeout` seconds, has only `tenantfair_database_up`, at 0.
+    that many tenants of each database, with their ids as labels. `queues` adds `tenantfair_wanted_threads`
+    for those queues. A database that fails, or has not answered after `timeout` seconds, has only
+    `tenantfair_database_up`, at 0.
 
     Without `top_tenants`, the collectors of all processes share a reading for ten seconds.
     """
 
     def __init__(
-        self, *, using: str | Iterable[str] | None = None, top_tenants: int = 0, timeout: Seconds = 5.0
+        self,
+        *,
+        using: str | Iterable[str] | None = None,
+        top_tenants: int = 0,
+        timeout: Seconds = 5.0,
+        queues: Iterable[str] | None = None,
     ) -> None:
         if not is_integer(top_tenants, 0, LEADERS):
             raise ConfigurationError(
@@ -163,20 +177,25 @@ class DomainCollector(Collector):
         for alias in self._aliases or ():
             if alias not in connections:
                 raise ConfigurationError(f"using must name keys of DATABASES, not {shown(alias)}")
+        try:
+            self._queues = [] if queues is None else queue_names(queues)
+        except InvalidOption as error:
+            raise ConfigurationError(str(error)) from None
+        self._gauges = (*GAUGES, WANTED) if self._queues else GAUGES
         self._top_tenants = top_tenants
         self._readings = Readings(self._read, "tenantfair-gauges")
         self._down: set[str] = set()
 
     def describe(self) -> list[Metric]:
         """Return the gauges without values. A registry would otherwise collect them to learn their names."""
-        return [_family(gauge) for gauge in GAUGES]
+        return [_family(gauge) for gauge in self._gauges]
 
     def collect(self) -> list[Metric]:
         """Read all databases at once, and return their gauges."""
         if gauges_left_out.get():
             return []
         readings = self._readings.take(self._aliases or databases.aliases(), self._timeout)
-        families = {gauge: _family(gauge) for gauge in GAUGES}
+        families = {gauge: _family(gauge) for gauge in self._gauges}
         for alias, reading in readings.items():
             for gauge, value, labels in self._samples(alias, reading):
                 families[gauge].add_metric([alias, *labels], float(value))
@@ -186,12 +205,12 @@ class DomainCollector(Collector):
         """Read the gauges. This thread is new, so it connects outside the project's pool and transaction."""
 
         def read_now() -> list[Any]:
-            found = samples(read(using=alias), self._top_tenants)
+            found = samples(read(using=alias), self._top_tenants, self._queues)
             return [(gauge.name, float(value), labels) for gauge, value, labels in found]
 
         with reading_within(self._timeout, alias, commit=True):
-            rows = read_now() if self._top_tenants else recent_or_new(read_now, alias)
-        by_name = {gauge.name: gauge for gauge in GAUGES}
+            rows = read_now() if self._top_tenants else recent_or_new(read_now, alias, self._queues)
+        by_name = {gauge.name: gauge for gauge in self._gauges}
         return [Sample(by_name[name], value, tuple(labels)) for name, value, labels in rows]
 
     def _samples(self, alias: str, reading: Future[list[Sample]]) -> list[Sample]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from typing import Any, Final
@@ -18,7 +18,7 @@ from tenantfair.db import Database
 MAX_AGE_SECONDS: Final = 10
 
 
-def recent_or_new(read: Callable[[], list[Any]], using: str) -> list[Any]:
+def recent_or_new(read: Callable[[], list[Any]], using: str, queues: Sequence[str] = ()) -> list[Any]:
     """Return a recent reading of a process like this one, or else `read()`, and store that if possible.
 
     No scrape waits for another: one frozen process would make them all report the database as down.
@@ -27,7 +27,7 @@ def recent_or_new(read: Callable[[], list[Any]], using: str) -> list[Any]:
     role, may_read, may_write = database.one("gauges_rights")
     if not may_read:
         return read()
-    params = {"reader": _reader(role), "seconds": MAX_AGE_SECONDS}
+    params = {"reader": _reader(role, queues), "seconds": MAX_AGE_SECONDS}
     if (recent := database.value("gauges_recent", params)) is not None:
         return list(json.loads(recent))
     reading = read()
@@ -38,9 +38,12 @@ def recent_or_new(read: Callable[[], list[Any]], using: str) -> list[Any]:
     return reading
 
 
-def _reader(role: str) -> str:
-    """Return a name for what the findings depend on besides the database."""
+def _reader(role: str, queues: Sequence[str]) -> str:
+    """Return a name for what the gauges depend on besides the database.
+
+    It includes the version, so no process meets a gauge that it does not know, or misses one that it does.
+    """
     settings = get_settings()
     loop = settings.event_loop, settings.event_loop_connections, settings.event_loop_sync_connections
-    facts = [__version__, role, sorted(map(str, settings.periodic)), settings.retention, loop]
+    facts = [__version__, role, sorted(map(str, settings.periodic)), settings.retention, loop, queues]
     return sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]

@@ -18,7 +18,8 @@ def test_every_metric_label_and_label_value_exists():
     policy_in_force()
     run_in("queued")
     served = defaultdict(lambda: defaultdict(set))
-    for family in registry_of(LocalCollector(), DomainCollector(top_tenants=1)).collect():
+    collector = DomainCollector(top_tenants=1, queues=["default"])
+    for family in registry_of(LocalCollector(), collector).collect():
         for sample in family.samples:
             labels = served[sample.name]
             for label, value in sample.labels.items():

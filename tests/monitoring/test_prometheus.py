@@ -18,6 +18,7 @@ from tenantfair import policy
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.exposition import LocalCollector, registry_of
 from tenantfair.models import WorkerStatus
+from tenantfair.monitoring import wanted
 from tenantfair.monitoring.prometheus import DomainCollector, metrics_view
 from tenantfair.worker.system.project_metrics import open_server
 from tests.support.claims import connect
@@ -144,6 +145,28 @@ def test_tenants_are_labels_only_on_request_and_only_the_first():
     assert "globex" not in repr(plain)
 
 
+def test_wanted_threads_are_served_on_request_for_the_named_queues():
+    due("acme", 1)
+    run_in("queued", queue_name="invented")
+
+    plain, scaled = collected(DomainCollector()), collected(DomainCollector(queues=["default", "mail"]))
+
+    assert {key: scaled[key] for key in scaled.keys() - plain.keys()} == {
+        ("tenantfair_wanted_threads", "default", queue): threads
+        for queue, threads in (("default", 1), ("mail", 0), ("(other)", 1))
+    }
+
+
+def test_a_lower_bound_of_the_wanted_threads_is_marked(monkeypatch):
+    monkeypatch.setattr(wanted, "RUNS", 2)
+    for _ in range(3):
+        due("acme", 1)
+
+    found = [collected(DomainCollector(queues=queues)) for queues in (None, ["default"])]
+
+    assert [each["tenantfair_gauges_exact", "default"] for each in found] == [1, 0]
+
+
 def test_registering_opens_no_connection_and_a_scrape_closes_its_one(opened):
     registry = CollectorRegistry(auto_describe=True)
     registry.register(DomainCollector())
@@ -208,6 +231,7 @@ def test_a_workers_port_serves_its_counters_while_the_database_is_down(silent):
         {"using": ["default", "nowhere"]},
         {"top_tenants": 51},
         {"top_tenants": True},
+        {"queues": "default"},
         {"timeout": 0},
         {"timeout": "soon"},
         {"timeout": float("nan")},

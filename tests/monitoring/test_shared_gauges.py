@@ -4,6 +4,7 @@ import pytest
 from django.db import connection, connections
 
 from tenantfair.models import Survey
+from tenantfair.monitoring import shared_gauges
 from tenantfair.monitoring.prometheus import DomainCollector
 from tenantfair.monitoring.shared_gauges import MAX_AGE_SECONDS
 from tests.monitoring.test_prometheus import collected, due
@@ -63,6 +64,19 @@ def test_other_settings_have_their_own_reading_and_old_ones_are_dropped(settings
     age(MAX_AGE_SECONDS)
 
     assert (due_after_one_more(), len(stored())) == (3, 1)
+
+
+def test_only_collectors_of_the_same_queues_share_a_reading():
+    found = [due_after_one_more(queues=queues) for queues in (None, ["mail"], ["mail"], ["default"], None)]
+
+    assert found == [1, 2, 2, 4, 1]
+
+
+def test_another_version_has_its_own_reading(monkeypatch):
+    due_after_one_more()
+    monkeypatch.setattr(shared_gauges, "__version__", "0.0.1")
+
+    assert due_after_one_more() == 2
 
 
 def test_a_collector_that_names_tenants_reads_for_itself():

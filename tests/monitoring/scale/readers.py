@@ -36,6 +36,7 @@ def readers():
         **{url: partial(_get, client, url) for url in _with_links(client, _registered_pages())},
         # The collector does this on a connection of its own.
         "collector": lambda: list(prometheus.samples(monitoring.read(), top_tenants=10)),
+        "wanted threads": lambda: monitoring.wanted_threads(["default", "reports", "idle"]),
         "health": _health,
     }
 

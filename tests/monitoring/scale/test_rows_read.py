@@ -13,7 +13,7 @@ from tenantfair.admin.base import counts
 from tenantfair.admin.dashboard import tables
 from tenantfair.admin.runs import listing
 from tenantfair.models import Run
-from tenantfair.monitoring import activity, breakdown, figures, retries
+from tenantfair.monitoring import activity, breakdown, figures, retries, wanted
 from tenantfair.policy import similar
 from tenantfair.runs import explaining
 from tests.monitoring.scale.domain import GrowingDomain, rows_read
@@ -36,6 +36,7 @@ def bounds(monkeypatch):
         monkeypatch.setattr(figures, "LIVE_ROWS", 260)
         for module in (activity, tables):
             monkeypatch.setattr(module, "LATEST_FAILURES", 20)
+        monkeypatch.setattr(wanted, "TENANTS", 30)
         monkeypatch.setattr(similar, "NEIGHBOURS", 50)
         monkeypatch.setattr(explaining, "AHEAD_LIMIT", 200)
         for page in admin.site._registry.values():

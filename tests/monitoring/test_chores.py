@@ -1,8 +1,10 @@
 """Work that only a worker can release asks for a thread, so that it is not stranded at zero workers."""
 
 from datetime import timedelta
+from io import StringIO
 
 import pytest
+from django.core.management import CommandError, call_command
 from django.db import connection
 from django.utils import timezone
 
@@ -204,3 +206,11 @@ def test_from_zero_workers_up_and_back():
         until(lambda: not Run.objects.filter(finished_at=None).exists(), "all runs have finished")
 
     assert (wanted(), Run.objects.filter(status="completed").count()) == (NONE, 12)
+
+
+def test_health_accepts_zero_workers_on_request_until_a_run_stalls():
+    call_command("tenantfair_health", "--min-workers=0", stdout=StringIO())
+    run_in("queued", wake_at=LONG_AGO, enqueued_at=LONG_AGO)
+
+    with pytest.raises(CommandError):
+        call_command("tenantfair_health", "--min-workers=0", stdout=StringIO())

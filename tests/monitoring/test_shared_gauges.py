@@ -115,3 +115,12 @@ def test_collectors_that_bind_parameters_on_the_server_share_too(monkeypatch):
     connect_with(monkeypatch, server_side_binding=True)
 
     assert [due_after_one_more(), due_after_one_more()] == [1, 1]
+
+
+def test_wanted_threads_are_read_with_bound_parameters_and_without_writing(monkeypatch):
+    connect_with(monkeypatch, server_side_binding=True, options="-c default_transaction_read_only=on")
+    monkeypatch.setattr("tenantfair.monitoring.wanted.TENANTS", 3)
+    for tenant in "abcd":
+        due(tenant, 1)
+
+    assert collected(DomainCollector(queues=["mail"]))["tenantfair_wanted_threads", "default", "(other)"] >= 3

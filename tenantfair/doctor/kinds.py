@@ -317,7 +317,8 @@ KINDS: Final = {
             "old_snapshot",
             Severity.LOOK,
             "An old snapshot keeps vacuum from removing dead rows, which slows claims.",
-            "End the transaction: `SELECT pg_terminate_backend(pid)`, ROLLBACK PREPARED, or drop the slot.",
+            "End the transaction: `SELECT pg_terminate_backend(pid)`, ROLLBACK PREPARED, or drop the"
+            " replication slot.",
         ),
         Kind(
             "recording_left",

@@ -39,17 +39,17 @@ FAMILIES: Final = (
         labels={"engine": ("tenant_fair", "legacy"), "result": ("ok", *_REFUSALS, "error")},
     ),
     Family(name="tenantfair_claim_seconds_total", help="Seconds spent in claim calls."),
-    Family(name="tenantfair_claim_demand_total", help="Outcomes asked for."),
+    Family(name="tenantfair_claim_demand_total", help="Runs that claims have asked for."),
     Family(name="tenantfair_claim_inspections_total", help="Tenants that claims have visited."),
-    Family(name="tenantfair_claim_attempts_total", help="Sum of the attempt numbers of the leases granted."),
+    Family(name="tenantfair_claim_attempts_total", help="Sum of the attempt numbers of the claimed runs."),
     Family(
         name="tenantfair_claim_outcomes_total",
-        help="Outcomes granted, by what they were.",
+        help="Runs that claims have taken or poisoned, by kind.",
         labels={"outcome": ("promotion", "reacquire", "steal", "admitted_poison", "queued_poison")},
     ),
     Family(
         name="tenantfair_claim_denials_total",
-        help="Inspections without a grant, by disposition.",
+        help="Visits to a tenant that started no run, by reason.",
         labels={
             "disposition": (
                 "partition_lock_skip",
@@ -70,11 +70,11 @@ FAMILIES: Final = (
     ),
     Family(
         name="tenantfair_lost_wakeups_total",
-        help="Idle tenants that the sweep found with work that could start.",
+        help="Tenants that claims had skipped although a run could start.",
     ),
     Family(
         name="tenantfair_admission_releases_total",
-        help="Slots given back by workers, by what gave them back.",
+        help="Slots that workers have freed, by reason.",
         labels={
             "reason": (
                 "scheduled",
@@ -109,7 +109,7 @@ FAMILIES: Final = (
     Family(name="tenantfair_task_seconds_total", help="Seconds that tasks have run here."),
     Family(
         name="tenantfair_fences_lost_total",
-        help="Writes refused because the claim was no longer ours, by operation.",
+        help="Writes refused because the worker had lost the run, by operation.",
         labels={"operation": ("heartbeat", "checkpoint", "finish")},
     ),
     Family(

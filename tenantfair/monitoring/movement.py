@@ -14,6 +14,7 @@ from tenantfair.db.plans import pk_in
 from tenantfair.models import Progress, Run
 from tenantfair.monitoring.completions import read_completions
 from tenantfair.monitoring.figures import LIVE_ROWS, Figures, Finished, Running
+from tenantfair.runs.capacity import WorkerLoad
 
 NEVER: Final = timedelta.max
 # An attempt is still moving until it has taken so many times as long as is usual for its task.
@@ -71,6 +72,18 @@ class Movement:
             times["progress"] = Max(Subquery(progress.values("reported_at")))
         runs = Run.objects.using(self.figures.using).filter(pk_in(run.pk for run in self.running))
         return [self.figures.now - at for at in runs.aggregate(**times).values() if at is not None]
+
+
+class Movements:
+    """Gives queues that have the same workers one `Movement`, so that many queues cost no more statements."""
+
+    def __init__(self, figures: Figures) -> None:
+        self._figures = figures
+        self._by_workers: dict[tuple[WorkerLoad, ...], Movement] = {}
+
+    def of(self, queue: str | None) -> Movement:
+        workers = tuple(self._figures.capacity.serving(queue))
+        return self._by_workers.setdefault(workers, Movement(self._figures, queue))
 
 
 class Postponed(NamedTuple):

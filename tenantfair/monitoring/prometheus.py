@@ -74,7 +74,7 @@ WAIT: Final = Gauge(
 )
 STALL: Final = Gauge(
     "tenantfair_longest_stall_seconds",
-    "The longest that any tenant has had a run that could start, and no run started or finished.",
+    "The longest time for which a tenant could have started a run, but none of its runs started or finished.",
 )
 TENANT_WAIT: Final = Gauge(
     "tenantfair_tenant_wait_seconds", "The wait of each tenant that waits longest.", ("tenant", "cause")

@@ -40,7 +40,7 @@ def with_holder(problem: Problem, figures: Figures, longer_than: timedelta) -> P
 
 def with_slowed_task(problem: Problem, figures: Figures) -> Problem:
     """Add the task that holds most of the threads, if it has become much slower."""
-    running = figures.running_beside(problem.wait and problem.wait.queue)
+    running = figures.running_beside(problem.wait.queue if problem.wait else None)
     if not (task := majority(run.task_path for run in running)):
         return problem
     now, earlier = (

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import timedelta
-from functools import cache, partial
 from typing import Final
 
 from tenantfair.monitoring.completions import is_pruned, read_completions
@@ -17,10 +16,12 @@ from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.culprits import majority, with_holder
 from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
 from tenantfair.monitoring.loads import Wait
-from tenantfair.monitoring.movement import NEVER, Movement, read_postponed
+from tenantfair.monitoring.movement import NEVER, Movement, Movements, read_postponed
 
 # So many waiting tenants outnumber any threads, because a large domain shows only a sample of them.
 _CROWD: Final = 50
+# So many queues with a timed pause are judged.
+_PAUSED_QUEUES: Final = 20
 
 
 def worst(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
@@ -37,7 +38,7 @@ def every(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     if figures.among is not None or (thresholds.max_stall is None and not thresholds.fails_on_standstill):
         return
     most = _limit(thresholds.max_stall)
-    movement = cache(partial(Movement, figures))
+    movement = Movements(figures).of
     waits = [wait for wait in figures.waits() if wait.wait > min(most, _limit(thresholds.max_standstill))]
     unstarted = [wait for wait in waits if wait.stalled_for > most]
     in_line = sum(movement(wait.queue).since_start < most for wait in unstarted)
@@ -101,13 +102,13 @@ def _behind_runs(wait: Wait, movement: Movement, thresholds: Thresholds) -> Prob
         return None
     # Runs that move excuse the wait of a tenant with nothing running only for a while.
     still, unserved = min(wait.wait, movement.since_any), min(wait.stalled_for, movement.since_start)
-    is_still = "No run has started, ended or reported progress for {:.0f} s, while others wait ({})."
-    is_unserved = "A tenant that could start a run has had no start for {:.0f} s ({})."
+    of_still = "No run has started, ended or reported progress for {:.0f} s, while others wait ({})."
+    of_unserved = "A tenant that could start a run has had no start for {:.0f} s ({})."
     for age, limit, text, is_warning in (
-        (still, standstill if thresholds.fails_on_standstill else NEVER, is_still, False),
-        (unserved, max(most, _limit(thresholds.max_run_time)), is_unserved, False),
-        (still, most if wait.cause == "workers_full" else standstill, is_still, True),
-        (unserved, standstill, is_unserved, True),
+        (still, standstill if thresholds.fails_on_standstill else NEVER, of_still, False),
+        (unserved, max(most, _limit(thresholds.max_run_time)), of_unserved, False),
+        (still, most if wait.cause == "workers_full" else standstill, of_still, True),
+        (unserved, standstill, of_unserved, True),
     ):
         if age > limit:
             seconds = age.total_seconds()
@@ -120,9 +121,10 @@ def _refused_queues(figures: Figures, thresholds: Thresholds) -> Iterator[Proble
     """Find a queue whose tasks keep pausing it, as after a 429, while none of its runs completes."""
     if (most := thresholds.max_standstill) is None or is_pruned("completed", most):
         return
-    for queue, end in figures.policy.queue_pause_ends.items():
+    ends = figures.policy.queue_pause_ends
+    for queue in sorted(ends, key=ends.__getitem__)[:_PAUSED_QUEUES]:
         # An operator's pause is longer, or stops the attempts.
-        if not (runs := read_postponed(figures, queue, end, most)):
+        if not (runs := read_postponed(figures, queue, ends[queue], most)):
             continue
         completions = read_completions((run.task_path for run in runs), figures.using).values()
         completed = [each.since_last for each in completions]

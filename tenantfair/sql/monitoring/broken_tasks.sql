@@ -16,12 +16,16 @@ WITH RECURSIVE task (prefix, steps) AS (
     WHERE task.steps < %(tasks)s
 ),
 known AS MATERIALIZED (
-    SELECT greatest(
-        statement_timestamp() - %(retention)s::interval, least(finished_at, statement_timestamp() - interval '1 hour')
-    ) AS since
-    FROM tenantfair_run
-    WHERE status BETWEEN 'completed' AND 'completed' AND finished_at IS NOT NULL AND batch_id IS NULL
-    ORDER BY status, finished_at AT TIME ZONE 'UTC' LIMIT 1
+    SELECT greatest(statement_timestamp() - %(retention)s::interval, least(statement_timestamp() - interval '1 hour', (
+        SELECT finished_at FROM tenantfair_run
+        WHERE status BETWEEN 'completed' AND 'completed' AND finished_at IS NOT NULL AND batch_id IS NULL
+        ORDER BY status, finished_at AT TIME ZONE 'UTC' LIMIT 1
+    ))) AS since
+    -- Without any completed run, the share of the failures tells.
+    FROM (
+        SELECT FROM tenantfair_run WHERE status = 'completed' AND num_nulls(finished_at) = 0
+        ORDER BY left(task_path, 255), finished_at LIMIT 1
+    ) AS completed
 ),
 broken AS MATERIALIZED (
     SELECT task.prefix, unbroken.until

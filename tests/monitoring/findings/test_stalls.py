@@ -1,11 +1,13 @@
 """Waits behind busy workers are judged by whether the runs move. A probe's own limits keep their meaning."""
 
+from contextlib import nullcontext
 from datetime import timedelta
 from io import StringIO
 
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection
+from django.test.utils import CaptureQueriesContext
 
 from tenantfair import doctor, monitoring, policy, runs
 from tenantfair.models import Progress, Run
@@ -122,12 +124,8 @@ def test_a_stop_of_several_tenants_at_their_caps_is_a_stall(waiting, minutes, ex
 def test_a_probe_with_its_own_limits_fails_when_it_did_before(flags, waiting, minutes, fails):
     stop(minutes, waiting=waiting)
 
-    try:
+    with pytest.raises(CommandError, match=r"^unhealthy: stalled$") if fails else nullcontext():
         call_command("tenantfair_health", "--timeout=1m", *flags, stdout=StringIO())
-    except CommandError as error:
-        assert (fails, str(error)) == (True, "unhealthy: stalled")
-    else:
-        assert not fails
 
 
 @pytest.mark.parametrize(("minutes", "given", "expected"), [(2, False, 0), (2, True, 1), (6, False, 1)])
@@ -141,6 +139,19 @@ def test_the_doctor_applies_the_rule_to_tenants_that_the_health_check_leaves_out
 
     assert colour() == "green"
     assert sum(each.id == "stalled" for each in doctor.examine(limits=limits).findings) == expected
+
+
+def test_a_tenant_with_many_queues_costs_no_more_statements():
+    stop(6)
+    counts = []
+    for queues in (1, 30):
+        for number in range(queues):
+            add_runs("a", queue_name=f"queue-{number}", wake_at=ago(6 * MINUTE))
+        with CaptureQueriesContext(connection) as statements:
+            assert colour() == "red"
+        counts.append(len(statements))
+
+    assert counts[0] == counts[1]
 
 
 def test_a_role_that_may_not_read_progress_still_finds_the_stall():

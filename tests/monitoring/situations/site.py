@@ -66,7 +66,8 @@ class Site(ExitStack):
             process = subprocess.Popen(command, cwd=ROOT, env=environment, stdout=said, stderr=said)
         worker = WorkerProcess(process, log)
         self.callback(worker.end)
-        until(WorkerStatus.objects.exclude(pk__in=known).exists, f"the worker reports; see {log}")
+        new = WorkerStatus.objects.exclude(pk__in=known)
+        until(new.filter(is_listening=True).exists, f"the worker listens; see {log}")
         return worker
 
     def enqueue(self, tenants, each=1, /, *, task=tasks.work, options=None, **kwargs):

@@ -188,8 +188,8 @@ def a_table_has_just_been_locked():
 
 
 def the_worker_is_killed_again_and_again():
-    add_runs(OTHERS, 1, "claimed", task_path=TASK, claim_attempts=2, claimed_at=ago(3 * MINUTE))
-    WorkerStatus.objects.update(seen_at=ago(3 * MINUTE))
+    add_runs(OTHERS, 1, "claimed", task_path=TASK, claim_attempts=2, claimed_at=ago(4 * MINUTE))
+    WorkerStatus.objects.update(seen_at=ago(4 * MINUTE))
 
 
 def connections_are_exhausted():

@@ -36,8 +36,10 @@ def assert_people_are_told(situation, client):
 
 
 def assert_the_doctor_agrees(situation):
-    shared = {"stalled", "queue_unserved"}
-    assert {each.id for each in doctor.examine().findings} & shared == set(situation.problems) & shared
+    # Work that waits only as expired claims has a finding of its own there.
+    kinds = {"stalled": "stalled", "claim_expired": "stalled", "queue_unserved": "queue_unserved"}
+    found = {kinds[each.id] for each in doctor.examine().findings if each.id in kinds}
+    assert found == set(situation.problems) & set(kinds.values())
 
 
 def health(*options):

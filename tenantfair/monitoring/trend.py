@@ -28,10 +28,16 @@ class Trend:
         if not self._recent:
             return 0
         end = self.counts[-1][0]
-        depths = [self._depth(end - _SPAN * third / 3) for third in (3, 2, 1, 0)]
+        thirds = [self._depth(end - _SPAN * third / 3) for third in (3, 2, 1, 0)]
+        depths = [depth for depth in thirds if depth is not None]
+        if depths != thirds:
+            return 0
         gain = depths[-1] - depths[0]
         # An import is one jump. Overload adds runs in each third of the time.
         is_steady = all(later - earlier >= gain / 10 for earlier, later in pairwise(depths))
+        # Between two counts that are far apart, interpolation would spread a jump over all thirds.
+        for (begin, before), (until, after) in pairwise([(end - _SPAN, depths[0]), *self._recent]):
+            is_steady &= until - begin <= _SPAN / 3 or after - before <= gain * 0.8
         return gain * 60 / _SPAN if is_steady and gain >= _SMALLEST_GROWTH else 0
 
     @property
@@ -58,16 +64,22 @@ class Trend:
         begin, end = start.timestamp(), start.timestamp() + seconds
         if not self.counts or end < self.counts[0][0] or begin > self.counts[-1][0] + _SPAN:
             return None
-        return max(round(starts + self._depth(end) - self._depth(begin)), 0)
+        before, after = (self._depth(at, longest=max(_SPAN, 2 * seconds)) for at in (begin, end))
+        return None if before is None or after is None else max(round(starts + after - before), 0)
 
     @property
     def _recent(self) -> list[tuple[float, int]]:
         end = self.counts[-1][0] if self.counts else 0
         return [count for count in self.counts if count[0] >= end - _SPAN] if self.now - end < _SPAN else []
 
-    def _depth(self, at: float) -> float:
-        """Interpolate the number of due runs. Beyond the first or the last count, it is that count."""
+    def _depth(self, at: float, longest: float = _SPAN) -> float | None:
+        """Interpolate the number of due runs. Beyond the first or the last count, it is that count.
+
+        It is unknown between counts that are more than `longest` seconds apart, as when no worker ran.
+        """
         for (begin, before), (end, after) in pairwise(self.counts):
+            if begin < at < end and end - begin > longest:
+                return None
             if begin <= at < end:
                 return before + (after - before) * (at - begin) / (end - begin)
         return self.counts[0 if at < self.counts[0][0] else -1][1]

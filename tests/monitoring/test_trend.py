@@ -80,3 +80,21 @@ def test_a_backlog_that_grows_at_a_limit_does_not_ask_for_workers(options, cause
     were_due(range(0, 40, 4))
 
     assert [(each.kind, each.wait.cause) for each in monitoring.warnings()] == [("long_at_cap", cause)]
+
+
+@pytest.mark.parametrize("gap", [500, 1500, 20_000])
+@pytest.mark.parametrize("since", [0, 60])
+def test_one_burst_after_a_time_without_workers_is_no_growth(gap, since):
+    counts = [(-60, 0), (0, 0), (gap, 5000), (gap + since + 1, 5001)]
+
+    assert Trend(counts, gap + since + 1).growth == 0
+
+
+def test_arrivals_are_unknown_while_no_worker_counted():
+    found = Trend([(0, 0), (1500, 50), (1560, 60)], 1560)
+
+    assert [found.arrivals(datetime.fromtimestamp(at, UTC), 60, 0) for at in (600, 1500)] == [None, 10]
+
+
+def test_a_slow_survey_still_shows_growth():
+    assert Trend([(at, at) for at in range(0, 2001, 400)], 2000).growth == 60

@@ -37,7 +37,9 @@ _ORDERS: Final[dict[str, Callable[[Group], Any]]] = {
     "failures": lambda group: (group.failure_rate or 0, group.counts["retrying"]),
     "duration": lambda group: group.mean_duration or timedelta(0),
 }
-_IN_LIST: Final = ("running", "due", "scheduled", "retrying", "completed", "failed")
+_IN_LIST: Final = ("running", "due", "scheduled", "retrying", "waiting", "poisoned", "completed", "failed")
+# The list has these columns only while a run is in that state.
+_RARE: Final = frozenset({"waiting", "poisoned"})
 _TROUBLE: Final = frozenset({"retrying", "poisoned", "failed"})
 
 
@@ -59,14 +61,17 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
         paths = matching(access.request, [*figures.groups, *(() if access.is_limited else paused)])
         paths.sort(key=lambda path: (path in paused, order(figures.groups[path])), reverse=True)
 
+        words = [
+            word for word in _IN_LIST if word not in _RARE or any(figures.count(path, word) for path in paths)
+        ]
+
         def sorting(name: str) -> str:
             return self.url("changelist", query=urlencode({"q": query.get("q", ""), "o": name}))
 
         def row(path: str) -> Row:
             group, url = figures.groups[path], self.url("changelist", query=urlencode({"task": path}))
             cells: list[object] = [
-                count_cell(figures.count(path, word), links, task=path, state=_filter(word))
-                for word in _IN_LIST
+                count_cell(figures.count(path, word), links, task=path, state=_filter(word)) for word in words
             ]
             cells += [
                 highlight(_rate(group)) if group.failure_rate else _rate(group),
@@ -76,7 +81,7 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
 
         columns = [
             (_("task"), sorting("runs")),
-            *((STATE_LABELS[word], "") for word in _IN_LIST),
+            *((_("waiting") if word == "waiting" else STATE_LABELS[word], "") for word in words),
             (_("failure rate"), sorting("failures")),
             (_("mean duration"), sorting("duration")),
         ]

@@ -233,3 +233,13 @@ def test_a_flood_hides_no_task_with_failed_runs(monkeypatch, admin_client):
     flood(12, wake_at=None, status="failed", finished_at=Now())
 
     assert table(admin_client.get(TASKS, {"q": "nightly"}))["shop.nightly"]["failed"] == "2"
+
+
+@pytest.mark.parametrize("state", ["poisoned", "waiting"])
+def test_the_list_counts_a_task_whose_only_run_is_in_a_rare_state(state):
+    run_in(state, task_path="shop.slow")
+
+    response = person(*VIEW).get(TASKS)
+
+    assert table(response)["shop.slow"][state] == "1"
+    assert runs_url(f"?state={state}&task=shop.slow") in page_of(response).links

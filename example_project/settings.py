@@ -71,6 +71,8 @@ _share = env("SHARE", default="slots")
 TENANTFAIR = {
     "DEFAULT_MAX_ACTIVE_RUNS": env.int("MAX_ACTIVE_RUNS", default=16),
     "SHARE": _share,
+    # The admin shows each customer's name. The tenant id is its slug.
+    "TENANT_MODEL": "statements.Customer.slug",
     # A quiet customer starts at once beside ten busy ones.
     "CONCURRENCY": 20,
     "RESERVE": 10 if _share == "slots" else 0,

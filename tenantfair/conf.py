@@ -16,8 +16,11 @@ from functools import cache, partial
 from importlib.metadata import EntryPoint, entry_points
 from typing import Any, Final, Literal, get_args
 
+from django.apps import apps
 from django.conf import settings as django_settings
+from django.core.exceptions import FieldDoesNotExist
 from django.db import DEFAULT_DB_ALIAS
+from django.db.models import Field, Model
 
 from tenantfair.exceptions import ConfigurationError, InvalidOption
 from tenantfair.quantities import (
@@ -86,6 +89,7 @@ class Settings:
     log_tenants: bool = False
     task_modules: tuple[str, ...] | None = None
     tenant_from_request: str | None = None
+    tenant_model: str | None = None
     share: Share = "starts"
     reserve: int | None = None
     default_rate: str | None = None
@@ -160,6 +164,26 @@ def require_default_cap(settings: Settings) -> int:
             ' or {"TENANT_MODE": "single"} in a project without tenants'
         )
     return settings.default_max_active_runs
+
+
+def tenant_model() -> tuple[type[Model], Field[Any, Any]] | None:
+    """Return the model of TENANT_MODEL and its field with the tenant id. Raises `ConfigurationError`."""
+    if (path := get_settings().tenant_model) is None:
+        return None
+    app_label, model_name, *rest = path.split(".")
+    prefix = f"{SETTING}['TENANT_MODEL'] = {path!r}"
+    try:
+        model = apps.get_model(app_label, model_name)
+        options = model._meta
+        key = options.pk if rest in ([], ["pk"]) else options.get_field(rest[0])
+    except (LookupError, FieldDoesNotExist) as error:
+        raise ConfigurationError(f"{prefix}: {error}") from None
+    if not isinstance(key, Field) or not key.concrete or key.many_to_many:
+        raise ConfigurationError(f"{prefix}: the field {key.name!r} is not a column of the model")
+    unique = [*options.unique_together, *(each.fields for each in options.total_unique_constraints)]
+    if not key.unique and (key.name,) not in map(tuple, unique):
+        raise ConfigurationError(f"{prefix}: the field {key.name!r} is not unique")
+    return model, key
 
 
 def doubtful_retention() -> list[str]:
@@ -342,6 +366,12 @@ def _path(key: str, value: object) -> str:
     return value
 
 
+def _model(key: str, value: object) -> str:
+    if not isinstance(value, str) or not re.fullmatch(r"\w+(\.\w+){1,2}", value):
+        raise _refused(key, 'text such as "crm.Organization" or "crm.Organization.slug"', value)
+    return value
+
+
 def _modules(key: str, value: object) -> tuple[str, ...]:
     if not isinstance(value, list | tuple) or not all(isinstance(name, str) for name in value):
         raise _refused(key, "a list of module names", value, 'make a list of it with text.split(",")')
@@ -473,6 +503,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "LOG_TENANTS": _boolean,
     "TASK_MODULES": _modules,
     "TENANT_FROM_REQUEST": _path,
+    "TENANT_MODEL": _model,
     "PERIODIC": _periodic,
     "RETENTION": _retention,
 }

@@ -10,6 +10,7 @@ from django.utils import timezone
 
 from example_project.demo import sample_activity
 from example_project.demo.sample_tasks import call_webhook, pay_out, rebuild_ledger, render_report, sync_bank
+from example_project.statements.models import Customer
 from tenantfair import runs
 from tenantfair.models import Run
 
@@ -33,6 +34,7 @@ WAITING = 3
 
 def create(flood: int) -> None:
     """Store the runs of the past day, then enqueue `flood` runs of one tenant and a few of the others."""
+    _customers()
     chance = random.Random(0)
     past = Run.objects.bulk_create(sorted(_past(chance), key=lambda run: run.enqueued_at))
     sample_activity.record(run for run in past if run.status != "completed")
@@ -54,6 +56,14 @@ def create(flood: int) -> None:
     )
     _batches()
     sample_activity.record_backlog()
+
+
+def _customers() -> None:
+    names = {FLOODING: "Acme Trading"} | {slug: slug.replace("-", " ").title() for slug in TENANTS}
+    Customer.objects.bulk_create(
+        (Customer(slug=slug, name=name, email=f"{slug}@example.com") for slug, name in names.items()),
+        ignore_conflicts=True,
+    )
 
 
 def _batches() -> None:

@@ -15,10 +15,12 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.databases import current_alias
-from tenantfair.admin.base.links import Links, runs_query
+from tenantfair.admin.base.forms import typed_tenant
+from tenantfair.admin.base.links import Links, runs_query, shown_tenant
 from tenantfair.admin.base.markup import (
     STATE_LABELS,
     badge,
@@ -39,6 +41,7 @@ from tenantfair.models import Batch, Run
 from tenantfair.models.batches import BATCH_STATE
 from tenantfair.runs.batches import actions as batch_actions
 from tenantfair.runs.bulk import BulkResult, PartialResult
+from tenantfair.runs.searching import LATEST
 
 _STATES: Final = {
     "open": gettext_lazy("open"),
@@ -122,6 +125,7 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
     fields = ("whole_id", *list_display[1:], "allow_failures", "members")
     search_fields = ("batch_id",)
     search_help_text = gettext_lazy("A whole batch id.")
+    search_help_for_names = gettext_lazy("A tenant's name finds its recent batches.")
     actions = ("cancel_batches", "retry_batches")
 
     def key_of(self, object_id: str) -> UUID | None:
@@ -152,7 +156,12 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
     def get_search_results(
         self, request: HttpRequest, queryset: QuerySet[Batch], search_term: str
     ) -> tuple[QuerySet[Batch], bool]:
-        return (queryset.filter(Q(pk=self.key_of(search_term))) if search_term else queryset), False
+        batch_id = self.key_of(search_term)
+        if batch_id is None and (found := set(names.search(typed_tenant(search_term)))):
+            # No index has the batches of several tenants in the list's order.
+            latest = queryset.values_list("pk", "scope_key")[:LATEST]
+            return queryset.filter(pk__in=[pk for pk, scope_key in latest if scope_key in found]), False
+        return (queryset.filter(Q(pk=batch_id)) if search_term else queryset), False
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Batch:
         batch = super().get_object(request, object_id, from_field)
@@ -248,8 +257,8 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
         return state if obj.finished_at is None else with_detail(state, moment(obj.finished_at))
 
     @admin.display(description=gettext_lazy("tenant"))
-    def scope(self, obj: Batch) -> SafeString:
-        return tenant_cell(obj.scope_key)
+    def scope(self, obj: Batch) -> Any:
+        return shown_tenant(obj.scope_key, tenant_cell(obj.scope_key))
 
     @admin.display(description=gettext_lazy("progress"))
     def progress(self, obj: Batch) -> SafeString:

@@ -15,9 +15,11 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.forms import typed_tenant
-from tenantfair.admin.base.markup import exact_time, scope_label
+from tenantfair.admin.base.links import shown_tenant
+from tenantfair.admin.base.markup import exact_time
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import ThemedModelAdmin
@@ -94,7 +96,7 @@ class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
         term = typed_tenant(search_term)
         if "\0" in term:
             return queryset.none(), False
-        return (queryset.filter(scope_key=term) if term else queryset), False
+        return (queryset.filter(scope_key__in=[term, *names.search(term)]) if term else queryset), False
 
     @admin.display(description=gettext_lazy("time"))
     def time(self, entry: AuditEntry) -> str:
@@ -109,8 +111,8 @@ class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
         return str(_ACTIONS.get(entry.action, printable(entry.action)))
 
     @admin.display(description=gettext_lazy("tenant"))
-    def tenant(self, entry: AuditEntry) -> str | None:
-        return None if entry.scope_key is None else scope_label(entry.scope_key)
+    def tenant(self, entry: AuditEntry) -> Any:
+        return None if entry.scope_key is None else shown_tenant(entry.scope_key)
 
     @admin.display(description=gettext_lazy("before and after"))
     def details(self, entry: AuditEntry) -> SafeString:
@@ -138,14 +140,15 @@ def tenant_history(access: Access, scope_key: str) -> dict[str, Any] | None:
 
 
 def _without_hidden_parents(entries: QuerySet[AuditEntry], access: Access) -> QuerySet[AuditEntry]:
-    """Load `entries`, and blank out the names of parents that this user may not see."""
+    """Load `entries`, and blank out the parents that this user may not see."""
+    sides = [side for entry in entries for side in (entry.before, entry.after) if side.get("group_key")]
     if access.is_limited:
-        sides = [side for entry in entries for side in (entry.before, entry.after) if side.get("group_key")]
         visible = access.unhidden_tenants.filter(pk__in={side["group_key"] for side in sides})
-        names = set(visible.values_list("pk", flat=True))
+        keys = set(visible.values_list("pk", flat=True))
         for side in sides:
-            if side["group_key"] not in names:
+            if side["group_key"] not in keys:
                 side["group_key"] = _("(hidden)")
+    names.expect(side["group_key"] for side in sides)
     return entries
 
 
@@ -174,6 +177,8 @@ def _value(name: str, value: object) -> str:
         return _("unlimited")
     if name == "admission_mode":
         return order_of_starts(value)
+    if name == "group_key" and isinstance(value, str) and (parent := names.named(value)):
+        return parent
     if value is None:
         return _("not set")
     if isinstance(value, bool):

@@ -20,8 +20,8 @@ from tenantfair.admin.base.access import Access, acting_user, actor_of
 from tenantfair.admin.base.counts import bounded_count
 from tenantfair.admin.base.databases import current_alias, url_name
 from tenantfair.admin.base.forms import version_field
-from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import duration, link, scope_label, short_id, task_name
+from tenantfair.admin.base.links import Links, shown_tenant
+from tenantfair.admin.base.markup import duration, link, short_id, task_name
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin, checkbox
 from tenantfair.core.display import printable
@@ -121,7 +121,7 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
             run, pause = short_id(lease.run_id), backoff(lease)
             cells = (
                 link(run, links.page(Run, query=f"q={lease.run_id}")),
-                scope_label(lease.tenant_id or ""),
+                shown_tenant(lease.tenant_id or ""),
                 task_name(lease.task_path),
                 printable(lease.owner or "-"),
                 _("%(attempt)d of %(most)d") % {"attempt": lease.attempts, "most": lease.max_attempts},

@@ -26,10 +26,11 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import audit
+from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.databases import current_alias, require_current_database
 from tenantfair.admin.base.forms import SecondsField, TenantField, typed_tenant
-from tenantfair.admin.base.links import Links
+from tenantfair.admin.base.links import Links, shown_tenant
 from tenantfair.admin.base.markup import (
     STATE_LABELS,
     badge,
@@ -37,7 +38,6 @@ from tenantfair.admin.base.markup import (
     highlight,
     link,
     moment,
-    scope_label,
     state_badge,
     task_name,
 )
@@ -338,13 +338,23 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
         form.visible = self.get_queryset(request)
         return form
 
+    def render_change_form(
+        self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
+    ) -> HttpResponse:
+        form = context["adminform"].form
+        if "tenant" in form.fields and names.name_of(form.instance.tenant):
+            form["tenant"].help_text = form.fields["tenant"].help_text = shown_tenant(form.instance.tenant)
+        return super().render_change_form(request, context, *args, **kwargs)
+
     def get_search_results(
         self, request: HttpRequest, queryset: QuerySet[PeriodicTask], search_term: str
     ) -> tuple[QuerySet[PeriodicTask], bool]:
         term = typed_tenant(search_term)
         if "\0" in term:
             return queryset.none(), False
-        matches = Q(tenant=term) | Q(name__icontains=term) | Q(task__icontains=term)
+        matches = (
+            Q(tenant__in=[term, *names.search(term)]) | Q(name__icontains=term) | Q(task__icontains=term)
+        )
         return (queryset.filter(matches) if term else queryset), False
 
     def save_model(self, request: HttpRequest, obj: PeriodicTask, form: Any, change: bool) -> None:
@@ -356,7 +366,9 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
             )
             self.message_user(request, text, messages.WARNING)
         if "tenant" in form.changed_data and obj.tenant and not is_known(obj.tenant, using=current_alias()):
-            text = _("No run has named the tenant %s so far.") % quoted(obj.tenant)
+            text = _("No run has named the tenant %s so far.") % (
+                names.named(obj.tenant) or quoted(obj.tenant)
+            )
             self.warn_with_near_matches(request, text, obj.tenant)
 
     def delete_model(self, request: HttpRequest, obj: PeriodicTask) -> None:
@@ -368,8 +380,8 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
         return printable(obj.name)
 
     @admin.display(description=gettext_lazy("tenant"))
-    def scope(self, obj: PeriodicTask) -> str:
-        return scope_label(obj.tenant)
+    def scope(self, obj: PeriodicTask) -> Any:
+        return shown_tenant(obj.tenant)
 
     @admin.display(description=gettext_lazy("task"))
     def short_task(self, obj: Any) -> SafeString:
@@ -412,7 +424,7 @@ def _entry(entry: Status, links: Links, run_url: str) -> dict[str, Any]:
         (_("last outcome"), _outcome(entry, links)),
     ]
     if get_settings().has_tenants:
-        cells.insert(0, (_("tenant"), _("several") if entry.tenant is None else scope_label(entry.tenant)))
+        cells.insert(0, (_("tenant"), _("several") if entry.tenant is None else shown_tenant(entry.tenant)))
     return {"name": entry.name, "cells": cells, "run_url": run_url}
 
 

@@ -18,7 +18,8 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.markup import badge, duration, exact_time, link, scope_label, task_name, time_tag
+from tenantfair.admin.base.links import shown_tenant
+from tenantfair.admin.base.markup import badge, duration, exact_time, link, task_name, time_tag
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
@@ -158,7 +159,7 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
                 worker=worker,
                 url=self.link_to(request, Run, "tenantfair_run_change", str(pk)),
                 task_path=task_path,
-                tenant=scope_label(scope_key),
+                tenant=shown_tenant(scope_key),
                 since=exact_time(since) if since else "",
                 span=duration(now - since if since else None),
             )

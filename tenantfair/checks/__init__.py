@@ -24,7 +24,7 @@ from tenantfair import frameworks, schema
 from tenantfair.backend import Options, TenantFairBackend
 from tenantfair.checks.catalog import CHECKS, Check
 from tenantfair.compat import InvalidTaskBackend
-from tenantfair.conf import Settings, doubtful_retention, get_settings, require_default_cap
+from tenantfair.conf import Settings, doubtful_retention, get_settings, require_default_cap, tenant_model
 from tenantfair.core.cron import misleading_step
 from tenantfair.core.values import queue_problem
 from tenantfair.databases import load_map
@@ -45,6 +45,7 @@ def register_checks() -> None:
     register(check_connection, "tenantfair")
     register(check_tasks, "tenantfair")
     register(check_periodic, "tenantfair")
+    register(check_tenant_model, "tenantfair")
     register(check_apps, "tenantfair")
     register(check_libraries, "tenantfair")
     register(check_frameworks, "tenantfair")
@@ -211,6 +212,17 @@ def check_periodic(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
             if doubt := misleading_step(raw.get("cron") or ""):
                 messages.append(_warning("tenantfair.W008", f"TENANTFAIR['PERIODIC'][{name!r}]: {doubt}"))
     return messages
+
+
+def check_tenant_model(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Check that TENANT_MODEL names a model and a unique field (E012)."""
+    if _settings() is None:
+        return []
+    try:
+        tenant_model()
+    except ConfigurationError as error:
+        return [_error("tenantfair.E012", str(error))]
+    return []
 
 
 def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:

@@ -74,6 +74,11 @@ CHECKS: Final = {
             "Correct the named key; the guide to periodic tasks lists all keys.",
         ),
         Check(
+            "tenantfair.E012",
+            "TENANT_MODEL names no installed model, or no unique field of it.",
+            'Write "app_label.Model", or "app_label.Model.field" if the tenant id is not the primary key.',
+        ),
+        Check(
             "tenantfair.W001",
             "No entry of TASKS uses tenantfair, so task.enqueue() does not reach it.",
             'Add to settings: TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}.',

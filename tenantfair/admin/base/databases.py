@@ -31,6 +31,7 @@ from django.utils.translation import gettext as _
 
 from tenantfair import databases, placement
 from tenantfair.admin.base.forms import TenantField
+from tenantfair.admin.base.names import with_names
 from tenantfair.admin.base.terms import refuse_long_terms
 from tenantfair.conf import get_settings
 from tenantfair.db.plans import index_scans_only
@@ -245,6 +246,9 @@ class DatabaseAdminMixin(ModelAdmin[M]):
 
         @wraps(pattern.callback)
         def view(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
+            return with_names(self.admin_site, request, partial(on_database, request, *args, **kwargs))
+
+        def on_database(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
             # Before the view, because a search is first tried on the other databases.
             if view_name == "changelist" and (refusal := refuse_long_terms(request)):
                 return refusal

@@ -9,11 +9,14 @@ from urllib.parse import urlencode
 from django.contrib.admin.utils import quote
 from django.db.models import Model
 from django.urls import NoReverseMatch
+from django.utils.functional import lazy
+from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
+from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import admin_url, url_name
-from tenantfair.admin.base.markup import link, scope_label
+from tenantfair.admin.base.markup import id_label, link
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Partition, Run
@@ -123,9 +126,9 @@ class Links:
         """Return the URL of a tenant's page."""
         return self.page(Partition, "change", quoted_id(scope_key))
 
-    def tenant(self, scope_key: str) -> SafeString:
-        """Return the tenant's name, linked to its page."""
-        return link(scope_label(scope_key), self.tenant_page(scope_key))
+    def tenant(self, scope_key: str) -> Any:
+        """Return the tenant's name or id, linked to its page."""
+        return shown_tenant(scope_key, link(id_label(scope_key), self.tenant_page(scope_key)))
 
     def tenants_by(self, column: str) -> str:
         """Return the URL of the list of tenants, sorted by one of its columns."""
@@ -136,3 +139,29 @@ class Links:
         # The list has a column of checkboxes in front if the user has any action.
         position = columns.index(column) + bool(page.get_actions(request))
         return self.page(Partition, query=f"o={position}")
+
+
+def shown_tenant(scope_key: str, unnamed: str | None = None, *, is_linked: bool = True) -> Any:
+    """Return a tenant's name, linked to its page, and its id, linked to its row of `TENANT_MODEL`.
+
+    A tenant without a name is shown as `unnamed`, or else by its id. The HTML is lazy, so that the name is
+    read with the others of the page.
+    """
+    unnamed = id_label(scope_key) if unnamed is None else unnamed
+    if (rows := names.tenant_rows()) is None:
+        return unnamed
+    names.expect([scope_key])
+
+    def html() -> SafeString:
+        if (name := names.name_of(scope_key)) is None:
+            return format_html("{}", unnamed)
+        url = Links(Access(rows.site, rows.request)).tenant_page(scope_key) if is_linked else ""
+        return format_html(
+            '<span class="tenantfair-named" title="{} ({})"><bdi>{}</bdi> <small>{}</small></span>',
+            name.text,
+            id_label(scope_key),
+            link(name.text, url),
+            link(names.brief_id(scope_key), name.url if is_linked else ""),
+        )
+
+    return lazy(html, SafeString)()

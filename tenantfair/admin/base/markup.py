@@ -6,15 +6,17 @@ import json
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
+from django.utils.functional import lazy
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.timezone import is_aware, localtime, now
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from tenantfair.admin.base import names
 from tenantfair.core import display
 from tenantfair.core.display import printable
 from tenantfair.core.reasons import WORDING, Cause
@@ -56,9 +58,20 @@ def link(text: object, url: str) -> SafeString:
     return format_html('<a href="{}">{}</a>', url, text) if url else format_html("{}", text)
 
 
-def scope_label(scope_key: str) -> str:
-    """Return a scope's name for display, with invisible and direction characters escaped."""
+def id_label(scope_key: str) -> str:
+    """Return a scope's id for display, with invisible and direction characters escaped. It may be stored."""
     return display.scope_label(scope_key, str(TENANTLESS_LABEL))
+
+
+def scope_label(scope_key: str) -> str:
+    """Return a scope as plain text for this user: its name and id, or else its id. Never store it."""
+    return names.named(scope_key) or id_label(scope_key)
+
+
+def lazy_label(scope_key: str) -> Any:
+    """Return `scope_label()` as lazy text, so that the name is read with the others of the page."""
+    names.expect([scope_key])
+    return lazy(scope_label, str)(scope_key) if names.tenant_rows() else id_label(scope_key)
 
 
 def badge(kind: str, label: object) -> SafeString:
@@ -77,8 +90,8 @@ def cause_badge(cause: Cause) -> SafeString:
 
 
 def tenant_cell(scope_key: str) -> SafeString:
-    """Return a scope's name on one line, with the whole name as its title."""
-    return format_html('<span class="tenantfair-scope" title="{0}">{0}</span>', scope_label(scope_key))
+    """Return a scope's id on one line, with the whole id as its title."""
+    return format_html('<span class="tenantfair-scope" title="{0}">{0}</span>', id_label(scope_key))
 
 
 def highlight(text: object) -> SafeString:

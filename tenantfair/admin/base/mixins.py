@@ -23,9 +23,11 @@ from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
 from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 from django.views.decorators.http import require_http_methods
 
 from tenantfair import runs
+from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access, acting_user, unless_denied
 from tenantfair.admin.base.counts import BoundedPaginator, count_up_to
 from tenantfair.admin.base.databases import (
@@ -44,7 +46,7 @@ from tenantfair.admin.base.tenancy import TenancyMixin, has_tenants, page_contex
 from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, InvalidTenant, RunBusy, RunNotFound, StaleVersion
-from tenantfair.models import Batch, Partition, Run
+from tenantfair.models import Batch, Partition, PeriodicTask, Run
 from tenantfair.monitoring import pacing
 from tenantfair.policy.similar import similar_tenants
 from tenantfair.runs import Explanation
@@ -57,6 +59,10 @@ MAX_CHOSEN: Final = 400
 
 def _has_tables() -> bool:
     return connections[current_alias()].vendor == "postgresql"
+
+
+def _tenant_of(row: Model) -> str | None:
+    return row.tenant if isinstance(row, PeriodicTask) else getattr(row, "scope_key", None)
 
 
 def require_tables() -> None:
@@ -89,6 +95,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
     sortable_by: ClassVar[tuple[str, ...]] = ()
     # The parameters that a list's URL may carry. Other lookups are refused, such as those into payloads.
     list_parameters: ClassVar[frozenset[str]] = frozenset()
+    search_help_for_names = gettext_lazy("A tenant's name works too.")
 
     class Media:
         css: ClassVar = {"all": STYLE_SHEETS}
@@ -99,7 +106,12 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         require_tables()
-        return super().get_changelist_instance(request)
+        changelist = super().get_changelist_instance(request)
+        if names.tenant_rows():
+            names.expect(map(_tenant_of, changelist.result_list))
+        if changelist.search_help_text and names.is_searchable():
+            changelist.search_help_text = f"{changelist.search_help_text} {self.search_help_for_names}"
+        return changelist
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
@@ -216,8 +228,9 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
         if partitions := Access(self.admin_site, request).admin_of(Partition):
             near = similar_tenants(tenant_id, using=current_alias())
             visible = set(partitions.get_queryset(request).filter(pk__in=near).values_list("pk", flat=True))
-            if names := [quoted(key) for key in near if key in visible]:
-                text += " " + _("Did you mean %s?") % get_text_list([*names])
+            names.expect(visible)
+            if ids := [_suggestion(key) for key in near if key in visible]:
+                text += " " + _("Did you mean %s?") % get_text_list([*ids])
         self.message_user(request, text, messages.WARNING)
 
     def log(
@@ -269,6 +282,12 @@ def batched_path(page: BoundedAdminMixin[Any], route: str, view: View, view_name
     return path(route, wrapped, name=url_name(page.model, view_name))
 
 
+def _suggestion(scope_key: str) -> str:
+    """Return the whole id, which the user has to type, after the tenant's name if it has one."""
+    name = names.name_of(scope_key)
+    return f"{name.text} ({quoted(scope_key)})" if name else quoted(scope_key)
+
+
 def _explanation(access: Access, obj: Run | Batch | Partition) -> Explanation | None:
     """Return why a run, a batch or a tenant waits, as far as the user may know.
 
@@ -288,6 +307,9 @@ def _explanation(access: Access, obj: Run | Batch | Partition) -> Explanation | 
 def _visible_part(access: Access, explanation: Explanation) -> Explanation:
     if explanation.parent is not None and not access.tenants.filter(pk=explanation.parent).exists():
         explanation = replace(explanation, parent=None)
+    if explanation.parent and explanation.parent != explanation.tenant_id:
+        names.expect([explanation.tenant_id])
+        explanation = replace(explanation, parent=names.named(explanation.parent) or explanation.parent)
     if not access.is_limited:
         return explanation
     member = explanation.run_id if explanation.subject == "batch" else None

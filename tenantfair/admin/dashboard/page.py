@@ -11,6 +11,7 @@ from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
 
+from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.databases import has_many_databases, url_name
 from tenantfair.admin.base.forms import typed_tenant
@@ -70,7 +71,7 @@ def render_dashboard(
         return HttpResponseRedirect(url)
     period: Period = "day" if request.GET.get("period") == "day" else "hour"
     refreshing = "refresh" in request.GET
-    context = {
+    context: Parts = {
         "title": _("Dashboard"),
         "media": page.media + forms.Media(css={"all": ["tenantfair/dashboard.css"]}),
         "period": period,
@@ -84,12 +85,15 @@ def render_dashboard(
             for model in (Task, Queue, PeriodicTask)
             if (url := Links(access).page(model))
         ],
-        **_parts(access, period),
-        **(extra_context or {}),
+        "finds_names": names.is_searchable(),
     }
-    if has_many_databases():
-        url = f"{request.path}?{request.GET.urlencode()}"
-        context |= all_databases(context, lambda: _summary(Access(page.admin_site, request)), url)
+    with names.postponed():
+        context |= _parts(access, period) | (extra_context or {})
+        if has_many_databases():
+            url = f"{request.path}?{request.GET.urlencode()}"
+            context |= all_databases(context, lambda: _summary(Access(page.admin_site, request)), url)
+    if names.tenant_rows():
+        context["alerts"] = [alert._make(map(names.filled, alert)) for alert in context["alerts"]]
     response = page.render_page(request, "dashboard.html", context)
     if refreshing:
         response.headers["Refresh"] = str(REFRESH_SECONDS)

@@ -24,12 +24,24 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
 
 from tenantfair import databases, frameworks, runs
+from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import DATABASE_VAR, current_alias, has_many_databases
-from tenantfair.admin.base.markup import code, scope_label, short_id, state_badge, task_name
+from tenantfair.admin.base.forms import typed_tenant
+from tenantfair.admin.base.links import shown_tenant
+from tenantfair.admin.base.markup import code, short_id, state_badge, task_name
 from tenantfair.admin.base.mixins import BoundedAdminMixin, M, ReadOnlyAdminMixin, is_confirmed, selects_all
 from tenantfair.admin.base.theme import STYLE_SHEETS
-from tenantfair.admin.runs.filters import BATCH, PARAMETERS, RETRYING, SCOPE, SEARCH, RunFilters
+from tenantfair.admin.runs.filters import (
+    BATCH,
+    PARAMETERS,
+    RETRYING,
+    SCOPE,
+    SEARCH,
+    TENANT,
+    RunFilters,
+    with_typed_tenant,
+)
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import BatchClosed, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Batch, Run
@@ -64,6 +76,14 @@ class RunActionsMixin(ReadOnlyAdminMixin[M]):
 
     def has_payload_permission(self, request: HttpRequest) -> bool:
         return bool(request.user.has_perm("tenantfair.view_payload"))
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        if TENANT in request.GET and names.is_searchable() and self.has_view_or_change_permission(request):
+            query = with_typed_tenant(request.GET, Access(self.admin_site, request).unhidden_tenants)
+            return HttpResponseRedirect(self.url("changelist", query=query))
+        return super().changelist_view(request, extra_context)
 
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
@@ -169,7 +189,7 @@ def _neighbours(
         running = states.SLICES["claimed"].of(page.get_queryset(request), None)
         others = running.filter(claimed_by__in=set(stopped.values())).exclude(pk__in=stopped)
         found = list(others[: _MOST_NEIGHBOURS + 1])
-    lines = [(short_id(run.run_id), task_name(run.task_path), scope_label(run.scope_key)) for run in found]
+    lines = [(short_id(run.run_id), task_name(run.task_path), shown_tenant(run.scope_key)) for run in found]
     return {"runs": lines[:_MOST_NEIGHBOURS], "has_more": len(lines) > _MOST_NEIGHBOURS} if lines else None
 
 
@@ -205,7 +225,7 @@ def _confirm_chosen(
                 "cells": [
                     run.run_id,
                     state_badge(vars(run)["word"]),
-                    scope_label(run.scope_key),
+                    shown_tenant(run.scope_key),
                     code(frameworks.task_name(run.task_path)),
                 ],
                 "left_alone": listed_state(run) not in action.states,
@@ -342,6 +362,8 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
         raise PermissionDenied
     visible = page.get_queryset(request)
     salt = f"tenantfair.admin.{action.bulk_view}.{current_alias()}?{_query(request)}"
+    # If the search finds other tenants by then, the user has not confirmed their runs.
+    salt += "".join(f" {key}" for key in names.search(typed_tenant(request.GET.get(SEARCH, ""))))
     if request.method == "POST":
         progress = _Progress.read(request.POST.get("position", ""), salt)
     else:

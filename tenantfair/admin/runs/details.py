@@ -17,7 +17,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import frameworks
-from tenantfair.admin.base.links import Links, to_object_id
+from tenantfair.admin.base.links import Links, shown_tenant, to_object_id
 from tenantfair.admin.base.markup import (
     LONGEST_TEXT,
     badge,
@@ -171,9 +171,10 @@ class RunDetailsMixin:
         return code(frameworks.task_name(obj.task_path))
 
     @admin.display(description=gettext_lazy("tenant"))
-    def tenant_link(self, obj: Run) -> SafeString:
+    def tenant_link(self, obj: Run) -> Any:
         links = vars(obj).get("links")
-        return link(tenant_cell(obj.scope_key), links.tenant_page(obj.scope_key) if links else "")
+        url = links.tenant_page(obj.scope_key) if links else ""
+        return shown_tenant(obj.scope_key, link(tenant_cell(obj.scope_key), url))
 
     @admin.display(description=gettext_lazy("state"))
     def standing(self, obj: Run) -> SafeString:

@@ -24,17 +24,18 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import frameworks
+from tenantfair.admin.base import names
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import TENANTLESS_ID, to_object_id, to_scope_key
 from tenantfair.admin.base.markup import (
     STATE_LABELS,
     TENANTLESS_LABEL,
     exact_time,
-    scope_label,
+    lazy_label,
 )
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.core.display import printable
-from tenantfair.models import Run
+from tenantfair.models import Partition, Run
 from tenantfair.runs.searching import ERROR_CLASS, has_words, is_short, is_task
 from tenantfair.runs.states import IS_CLAIMED, SLICES, is_named, states_named
 
@@ -53,6 +54,8 @@ SEARCH: Final = "q"
 PARAMETERS: Final = frozenset(
     {STATE, SCOPE, TASK, QUEUE, ERROR, WORKER, BATCH, SERIAL_KEY, PERIOD, SINCE, UNTIL}
 )
+# The text field of the tenant filter, where it takes a name too. The list redirects it to another parameter.
+TENANT: Final = "tenant"
 # The parameter of the link "Older runs".
 OLDER: Final = "id__lt"
 
@@ -94,9 +97,10 @@ class RunFilters:
     since: datetime | None = None
     until: datetime | None = None
     search: str = ""
-    # These two are set by `searching()`.
+    # These three are set by `searching()`.
     run_id: UUID | None = None
     in_payload: bool = False
+    tenants_found: tuple[str, ...] = ()
 
     @classmethod
     def parse(cls, query: QueryDict, *, now: datetime | None = None) -> Self:
@@ -133,7 +137,8 @@ class RunFilters:
         with suppress(ValueError):
             if runs.filter(run_id=(run_id := UUID(self.search))).exists():
                 return replace(self, run_id=run_id)
-        return replace(self, in_payload=in_payload and bool(self.search))
+        found = tuple(names.search(typed_tenant(self.search)))
+        return replace(self, in_payload=in_payload and bool(self.search), tenants_found=found)
 
     def conditions(self) -> dict[str, Q]:
         """Return the condition of each filter that is set, by its parameter."""
@@ -153,17 +158,14 @@ class RunFilters:
         return {name: condition for name, condition in conditions.items() if isinstance(condition, Q)}
 
     def _is_found(self) -> Q:
-        return Q(run_id=self.run_id) if self.run_id else has_words(self.search, in_payload=self.in_payload)
+        if self.run_id:
+            return Q(run_id=self.run_id)
+        words = has_words(self.search, in_payload=self.in_payload)
+        return words | Q(scope_key__in=self.tenants_found) if self.tenants_found else words
 
-    def in_words(self) -> list[tuple[str, str]]:
+    def in_words(self) -> list[tuple[str, Any]]:
         """Return the name and the value of each filter that is set."""
         words = [
-            (
-                _("tenant"),
-                self.scope_key is not None
-                and (self.scope_key or has_tenants())
-                and scope_label(self.scope_key),
-            ),
             (_("state"), self.state and STATE_CHOICES[self.state]),
             (_("task"), printable(self.task)),
             (_("queue"), printable(self.queue)),
@@ -175,7 +177,10 @@ class RunFilters:
             (_("until"), self.until and exact_time(self.until)),
             (_("search"), printable(self.search)),
         ]
-        return [(name, str(value)) for name, value in words if value]
+        tenant = []
+        if self.scope_key is not None and (self.scope_key or has_tenants()):
+            tenant = [(_("tenant"), lazy_label(self.scope_key))]
+        return [*tenant, *((name, str(value)) for name, value in words if value)]
 
 
 def _is_error(name: str) -> Q:
@@ -198,6 +203,19 @@ def parse_scope(given: str) -> str | None:
     if scope_key is None:
         raise IncorrectLookupParameters
     return scope_key
+
+
+def with_typed_tenant(query: QueryDict, tenants: QuerySet[Partition]) -> str:
+    """Return `query` with the id of the tenant that `TENANT` names. Several matches become a search."""
+    resolved, typed = query.copy(), typed_tenant(query.get(TENANT, ""))
+    del resolved[TENANT]
+    is_id = to_scope_key(typed) and (tenants.filter(pk=typed).exists() or names.name_of(typed))
+    found = [] if is_id else names.search(typed)
+    if len(found) > 1:
+        resolved[SEARCH] = typed
+    elif typed:
+        resolved[SCOPE] = to_object_id(found[0]) if found else typed
+    return resolved.urlencode()
 
 
 def _batch_id(given: str) -> UUID | None:
@@ -333,7 +351,15 @@ class ScopeFilter(_TextFilter):
     title = gettext_lazy("tenant")
     parameter_name = SCOPE
     attribute = "scope_key"
-    placeholder = gettext_lazy("The whole tenant id")
+
+    @property
+    def input_name(self) -> str:
+        """The name of the text field."""
+        return TENANT if names.is_searchable() else SCOPE
+
+    @property
+    def placeholder(self) -> str:
+        return _("Tenant id or name") if names.is_searchable() else _("The whole tenant id")
 
     @property
     def typed(self) -> str:
@@ -341,7 +367,7 @@ class ScopeFilter(_TextFilter):
 
     def labels(self, changelist: Any) -> dict[str, Any]:
         keys = self.values(changelist)
-        return {**{to_object_id(key): scope_label(key) for key in keys}, TENANTLESS_ID: TENANTLESS_LABEL}
+        return {**{to_object_id(key): lazy_label(key) for key in keys}, TENANTLESS_ID: TENANTLESS_LABEL}
 
 
 class TaskFilter(_TextFilter):

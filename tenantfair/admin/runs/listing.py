@@ -17,11 +17,12 @@ from django.http import HttpRequest
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
-from tenantfair.admin.base import counts
+from tenantfair.admin.base import counts, names
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import count_up_to, surveyed_due
 from tenantfair.admin.base.databases import DatabaseChangeList, current_alias
 from tenantfair.admin.runs.actions import bulk_tools
+from tenantfair.admin.runs.arguments import with_arguments
 from tenantfair.admin.runs.filters import (
     BATCH,
     DUE,
@@ -276,6 +277,7 @@ class RunChangeList(DatabaseChangeList):
 
     def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
         self.filters = RunFilters.parse(request.GET)
+        names.expect([self.filters.scope_key])
         with index_scans_only(current_alias()):
             super().__init__(request, *args, **kwargs)
             len(self.result_list)  # Fetches the rows now, and not in the template.
@@ -293,6 +295,8 @@ class RunChangeList(DatabaseChangeList):
             self.filters = self.filters.searching(self.root_queryset, in_payload=with_payload)
             self.selection = select(self.root_queryset, self.filters)
             self.root_queryset = _with_last_error(self.selection.rows, with_message=with_payload)
+            if with_payload:
+                self.root_queryset = with_arguments(self.root_queryset)
         # The selection has done the search, which Django would repeat.
         term, self.query = self.query, ""
         try:

@@ -20,7 +20,7 @@ from django.utils.translation import gettext_lazy
 from tenantfair import frameworks
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import on_others
-from tenantfair.admin.base.links import Links, to_scope_key
+from tenantfair.admin.base.links import Links, shown_tenant, to_scope_key
 from tenantfair.admin.base.markup import (
     code,
     moment,
@@ -42,6 +42,7 @@ from tenantfair.admin.runs.actions import (
     confirmation_url,
     listed_state,
 )
+from tenantfair.admin.runs.arguments import excerpt
 from tenantfair.admin.runs.attempts import error_summary
 from tenantfair.admin.runs.details import PAYLOAD, RunDetailsMixin, load_details, sections
 from tenantfair.admin.runs.filters import FILTERS, OLDER, PARAMETERS, SCOPE
@@ -59,7 +60,10 @@ UNLISTED: Final = (*PAYLOAD, "errors", "worker_ids", "last_progress", "claim_tok
 class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
     """Runs to read, with actions under `cancel_run` and `retry_run`, and payloads under `view_payload`."""
 
-    list_display = ("short_id", "state_since", "scope", "short_task", "last_error", "failed_attempts")
+    list_display = (
+        *("short_id", "state_since", "scope", "short_task", "last_error", "failed_attempts"),
+        *("arguments", "short_queue"),
+    )
     list_display_links = ("short_id",)
     list_filter = FILTERS
     list_parameters = PARAMETERS | {OLDER}
@@ -82,6 +86,10 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
     def get_queryset(self, request: HttpRequest) -> QuerySet[Run]:
         runs = super().get_queryset(request).defer(*UNLISTED)
         return runs.annotate(derived=STATE_EXPRESSION, word=WORD_EXPRESSION)
+
+    def get_list_display(self, request: HttpRequest) -> Any:
+        hidden = () if self.has_payload_permission(request) else ("arguments",)
+        return [column for column in super().get_list_display(request) if column not in hidden]
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[RunChangeList]:
         return RunChangeList
@@ -210,8 +218,17 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
         return error_summary(obj) or "-"
 
     @admin.display(description=gettext_lazy("tenant"))
-    def scope(self, obj: Run) -> SafeString:
-        return tenant_cell(obj.scope_key)
+    def scope(self, obj: Run) -> Any:
+        return shown_tenant(obj.scope_key, tenant_cell(obj.scope_key))
+
+    @admin.display(description=gettext_lazy("queue"))
+    def short_queue(self, obj: Run) -> SafeString:
+        return format_html('<span title="{0}">{0}</span>', printable(obj.queue_name))
+
+    @admin.display(description=gettext_lazy("arguments"))
+    def arguments(self, obj: Run) -> SafeString | None:
+        text = excerpt(obj)
+        return format_html('<span title="{}">{}</span>', text, code(text)) if text else None
 
     @admin.display(description=gettext_lazy("enqueued"))
     def enqueued(self, obj: Run) -> SafeString:

@@ -15,7 +15,8 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair import frameworks, runs
 from tenantfair.admin.base.databases import current_alias
-from tenantfair.admin.base.markup import code, scope_label
+from tenantfair.admin.base.links import shown_tenant
+from tenantfair.admin.base.markup import code
 from tenantfair.admin.base.mixins import BoundedAdminMixin
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound
 from tenantfair.models import Run
@@ -83,7 +84,7 @@ def signal_view(page: BoundedAdminMixin[Run], request: HttpRequest, object_id: s
         "question": _("The run will be due at once, and its task gets this payload."),
         "facts": [
             (_("task"), code(run.task_path)),
-            (_("tenant"), scope_label(run.scope_key)),
+            (_("tenant"), shown_tenant(run.scope_key)),
             (_("run id"), run.run_id),
         ],
         "form": form,

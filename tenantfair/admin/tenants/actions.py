@@ -16,11 +16,12 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext, ngettext_lazy
 
 from tenantfair import policy
+from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import PauseLengthField, require_option_support
-from tenantfair.admin.base.links import quoted_id, to_object_id
-from tenantfair.admin.base.markup import scope_label
+from tenantfair.admin.base.links import quoted_id, shown_tenant, to_object_id
+from tenantfair.admin.base.markup import code, scope_label
 from tenantfair.admin.base.mixins import BoundedAdminMixin, is_confirmed
 from tenantfair.admin.base.pauses import record_reason
 from tenantfair.admin.tenants.forms import change_text, override_text, to_tenant
@@ -158,7 +159,7 @@ def _confirm_reset(page: TenantAdmin, request: HttpRequest, queryset: QuerySet[P
                 "object_id": to_object_id(partition.scope_key),
                 "hidden": [(_VERSION_FIELD, partition.partition_version)],
                 "cells": [
-                    scope_label(partition.scope_key),
+                    shown_tenant(partition.scope_key),
                     override_text(partition.max_active),
                     inspection_of(partition).admitted_ready + inspection_of(partition).admitted_claimed,
                 ],
@@ -260,6 +261,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         "title": _("Remove tenant"),
         "question": question,
         "facts": [
+            *([(_("tenant id"), code(scope_key))] if names.name_of(scope_key) else []),
             (_("runs to cancel"), remaining.cancelled),
             (_("running runs to wait for"), remaining.running),
             (_("runs to delete"), remaining.deleted),

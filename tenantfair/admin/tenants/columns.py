@@ -12,12 +12,15 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from tenantfair.admin.base import names
 from tenantfair.admin.base.counts import number
-from tenantfair.admin.base.links import to_object_id
+from tenantfair.admin.base.links import shown_tenant, to_object_id
 from tenantfair.admin.base.markup import (
     cause_badge,
+    code,
     duration,
     highlight,
+    id_label,
     link,
     moment,
     scope_label,
@@ -57,12 +60,28 @@ class TenantColumnsMixin:
 
     @admin.display(description=gettext_lazy("tenant"))
     def scope(self, obj: Partition) -> SafeString:
-        label = format_html('<span class="tenantfair-scope">{}</span>', scope_label(obj.scope_key))
+        unnamed = format_html('<span class="tenantfair-scope">{}</span>', id_label(obj.scope_key))
+        # A list puts the whole cell into a link.
+        label = format_html("{}", shown_tenant(obj.scope_key, unnamed, is_linked=False))
         inspection = inspection_of(obj)
         for applies, text in ((inspection.paused, _("paused")), (inspection.is_full, _("backlog full"))):
             if applies:
                 label = format_html("{} {}", label, highlight(text))
         return label
+
+    @admin.display(description=gettext_lazy("tenant id"))
+    def whole_id(self, obj: Partition) -> SafeString:
+        return code(obj.scope_key)
+
+    @admin.display(description="")
+    def row_link(self, obj: Partition) -> SafeString | None:
+        """Return the link to the tenant's row of `TENANT_MODEL`."""
+        name = names.name_of(obj.scope_key)
+        if name is None or not name.url:
+            return None
+        return format_html(
+            '<a href="{0}" title="{1}" aria-label="{1}">↗</a>', name.url, _("Open %s") % name.text
+        )
 
     @admin.display(description=gettext_lazy("cap"))
     def cap(self, obj: Partition) -> SafeString:

@@ -16,12 +16,14 @@ from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.counts import DEPTH
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import to_object_id, to_scope_key
 from tenantfair.admin.base.markup import (
-    scope_label,
+    lazy_label,
 )
 from tenantfair.admin.base.mixins import batched_path
 from tenantfair.admin.base.pauses import LONGEST_REASON
@@ -66,10 +68,10 @@ class _NamedScope:
 
     def __init__(self, scope_key: str) -> None:
         self.pk = to_object_id(scope_key)
-        self.label = scope_label(scope_key)
+        self.label = lazy_label(scope_key)
 
     def __str__(self) -> str:
-        return self.label
+        return str(self.label)
 
 
 class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
@@ -93,7 +95,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     change_list_template = "tenantfair/admin/partition_list.html"
     change_form_template = "tenantfair/admin/partition_form.html"
     sortable_by = tuple(MEASURES)
-    readonly_fields = ("scope", "cap", "scheduling", "oldest_wait", "held_by", *TECHNICAL)
+    readonly_fields = ("scope", "whole_id", "cap", "scheduling", "oldest_wait", "held_by", *TECHNICAL)
 
     # Permissions
 
@@ -126,14 +128,26 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         if not term:
             return queryset, False
         matches = queryset.filter(scope_key__startswith=term)
+        if found := names.search(term):
+            # As one list of keys, because an OR would make the database walk through all tenants.
+            found = [*found, *matches.order_by("pk").values_list("pk", flat=True)[: DEPTH + 1]]
+            matches = queryset.filter(scope_key__in=found)
         if matches.exists() or not to_scope_key(term):
             return matches, False
         return queryset.filter(scope_key__in=similar_tenants(term, using=current_alias())), False
 
     def finds(self, request: HttpRequest) -> bool:
-        """Return whether a tenant id begins with the search term. A similar id does not count."""
-        term = typed_tenant(request.GET[SEARCH_VAR])
-        return "\0" not in term and self.get_queryset(request).filter(scope_key__startswith=term).exists()
+        """Return whether the search finds a tenant by its id or name. A similar id does not count."""
+        term, tenants = typed_tenant(request.GET[SEARCH_VAR]), self.get_queryset(request)
+        return "\0" not in term and (
+            tenants.filter(scope_key__startswith=term).exists()
+            or tenants.filter(scope_key__in=names.search(term)).exists()
+        )
+
+    def get_list_display(self, request: HttpRequest) -> Any:
+        columns, rows = super().get_list_display(request), names.tenant_rows()
+        # At the end, because a URL names the sorted column by its position.
+        return [*columns, "row_link"] if rows and rows.is_registered else columns
 
     def tenant_to_add(self, request: HttpRequest) -> str | None:
         return "" if request.POST.get("tenantless") else super().tenant_to_add(request) or None
@@ -166,8 +180,9 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             if editable and (option.kind != "tenant" or sees_group(self, request, obj))
         ]
         options += ["pause_for"] if editable else []
+        identity = ("scope", "whole_id") if obj.scope_key and names.tenant_rows() else ("scope",)
         return [
-            (None, {"fields": ("scope", "cap", *editable)}),
+            (None, {"fields": (*identity, "cap", *editable)}),
             (_("Scheduling"), {"fields": (*options, "scheduling", "held_by")}),
             (_("Technical details"), {"fields": TECHNICAL, "classes": ("collapse",)}),
         ]
@@ -188,6 +203,8 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             context["longest_reason"] = LONGEST_REASON
             context["removal_url"] = removal_url(self, request, obj.scope_key)
             context["history"] = tenant_history(access, obj.scope_key)
+            if (rows := names.tenant_rows()) and (name := names.name_of(obj.scope_key)) and name.url:
+                context["row"] = {"label": rows.page.opts.verbose_name, "url": name.url}
             context["show_save_and_add_another"] = False
         return super().render_change_form(request, context, *args, **kwargs)
 
@@ -215,7 +232,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         extra_context: dict[str, Any] | None = None,
     ) -> HttpResponse:
         named = self._named(object_id)
-        context = {"original": named, "subtitle": str(named)}
+        context = {"original": named, "subtitle": named.label}
         return super().change_view(request, object_id, form_url, {**context, **(extra_context or {})})
 
     def add_view(

@@ -17,9 +17,11 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair import policy
+from tenantfair.admin.base import names
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.links import to_object_id
 from tenantfair.admin.base.markup import (
+    id_label,
     scope_label,
 )
 from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
@@ -67,7 +69,7 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         if change and form.changed_options:
             self.message_user(request, _("The scheduling options were saved."), messages.SUCCESS)
         if new_parent is not None:
-            text = _("The parent %s starts a new group.") % quoted(new_parent)
+            text = _("The parent %s starts a new group.") % (names.named(new_parent) or quoted(new_parent))
             self.warn_with_near_matches(request, text, new_parent)
 
     def warn_of_debt(self, request: HttpRequest, found: Inspection) -> None:
@@ -88,8 +90,8 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         """Warn if no run has named the tenant, and suggest similar ones that this user may see."""
         if not scope_key or is_known(scope_key, using=current_alias()):
             return
-        text = _("No run has named the tenant %s, so this override limits nothing yet.") % quoted(scope_key)
-        self.warn_with_near_matches(request, text, scope_key)
+        text = _("No run has named the tenant %s, so this override limits nothing yet.")
+        self.warn_with_near_matches(request, text % (names.named(scope_key) or quoted(scope_key)), scope_key)
 
     def construct_change_message(
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
@@ -115,7 +117,7 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         self, request: HttpRequest, obj: Partition, message: str, *, added: bool = False
     ) -> LogEntry:
         """Log under the scope's object id, which is what Django's history page looks up."""
-        object_id, label = to_object_id(obj.scope_key), scope_label(obj.scope_key)
+        object_id, label = to_object_id(obj.scope_key), id_label(obj.scope_key)
         return self.log(request, obj, message, object_id=object_id, label=label, added=added)
 
     def response_add(

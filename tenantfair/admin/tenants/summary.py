@@ -15,8 +15,8 @@ from tenantfair.admin.base.markup import (
     Tile,
     code,
     duration,
+    lazy_label,
     link,
-    scope_label,
 )
 from tenantfair.admin.runs.listing import count_failures
 from tenantfair.admin.tenants.actions import (
@@ -87,8 +87,8 @@ def sees_group(page: TenantAdmin, request: HttpRequest, tenant: Partition) -> bo
 def group_links(page: TenantAdmin, request: HttpRequest, tenant: Partition) -> dict[str, Any]:
     """Return links to the tenant's parent or to its first members, as far as this user may see them."""
 
-    def to(scope_key: str) -> dict[str, str]:
-        return {"label": scope_label(scope_key), "url": tenant_url(page, scope_key)}
+    def to(scope_key: str) -> dict[str, Any]:
+        return {"label": lazy_label(scope_key), "url": tenant_url(page, scope_key)}
 
     if tenant.group_key is None:
         return {}

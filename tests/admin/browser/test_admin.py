@@ -62,7 +62,7 @@ FILL_CELLS = """texts => {
         document.querySelector(`#result_list ${selector}`).textContent = text;
 }"""
 LONG_TENANT = {
-    ".tenantfair-scope": "0b6f3c1e9d5a4c7fb2e8a1d4c6f09e37",
+    ".tenantfair-named bdi": "0b6f3c1e9d5a4c7fb2e8a1d4c6f09e37",
     ".field-backlog": "100,000+",
     ".field-cause .tenantfair-state": "awaiting its turn",
 }
@@ -71,6 +71,10 @@ LONG_WORKER = {
     ".field-state .tenantfair-state": "asked to drain",
     ".field-load": "100 of 100",
 }
+LONG_CELL = """(cell, kind) => {
+    cell.className = `tenantfair-${kind}`;
+    (kind == "named" ? cell.firstChild : cell).textContent = "5bd20866-3478-4c1e-9d5a-a1d4c6f09e37";
+}"""
 RECORD_VIOLATIONS = """
     window.violations = [];
     addEventListener("securitypolicyviolation", event => violations.push(event.effectiveDirective));
@@ -170,6 +174,16 @@ def test_a_phone_shows_the_column_that_matters(page, site, path, column, texts):
     assert cell["x"] + cell["width"] <= MODES["phone"]["viewport"]["width"]
 
 
+@pytest.mark.parametrize("path", ["partition/?o=4", "run/?state=failed_or_poisoned", "run/?state=claimed"])
+@pytest.mark.parametrize("cell", ["scope", "named"])
+def test_a_laptop_shows_every_column_beside_a_long_id_or_name(page, site, path, cell):
+    page.set_viewport_size({"width": 1366, "height": 768})
+    page.goto(site.url(path))
+    page.locator("#result_list .tenantfair-named").first.evaluate(LONG_CELL, cell)
+
+    assert page.locator(".results").evaluate("box => box.scrollWidth - box.clientWidth") == 0
+
+
 def test_a_violation_of_the_policy_would_be_seen(operator, page):
     page.evaluate("document.body.setAttribute('style', 'color: red')")
 
@@ -177,7 +191,7 @@ def test_a_violation_of_the_policy_would_be_seen(operator, page):
 
 
 def test_why_is_a_tenants_run_not_starting(operator, page):
-    operator.click("link", "quiet-04", within="#tenantfair-waits")
+    operator.click("link", "Quiet 04", within="#tenantfair-waits")
     expect(page.get_by_role("status")).to_contain_text("This tenant is paused")
 
     operator.click("link", "Due: 3")
@@ -186,12 +200,12 @@ def test_why_is_a_tenants_run_not_starting(operator, page):
 
 
 def test_who_waits_longest_and_why(operator):
-    causes = {tenant: cause for tenant, cause, *_ in operator.rows("#tenantfair-waits")}
+    causes = {tenant.split()[-1]: cause for tenant, cause, *_ in operator.rows("#tenantfair-waits")}
     assert causes["quiet-04"] == "paused"
     assert "acme" in causes
 
     operator.click("link", "All tenants by wait")
-    tenants = [row[1].split()[0] for row in operator.rows("#result_list")]
+    tenants = [row[1].split("\n")[1].split()[0] for row in operator.rows("#result_list")]
     # Its runs were enqueued before the flood.
     assert tenants.index("quiet-04") < tenants.index("acme") < 3
 
@@ -306,7 +320,7 @@ def test_retry_all_failed_of_a_task(operator, stored):
 
 
 def test_cancel_all_of_a_tenant(operator, page, stored):
-    operator.click("link", "acme", within="#tenantfair-waits")
+    operator.click("link", "Acme Trading", within="#tenantfair-waits")
     operator.click("link", "Cancel all due runs")
     expect(page.locator(".tenantfair-question")).to_have_text(re.compile(r"1\d,\d{3} runs will be cancelled"))
     operator.confirm()

@@ -235,7 +235,7 @@ class TestPage:
         assert "shop.Refused" in page_of(reader.get(run_url(run.pk))).text
         assert page_of(trusted.get(run_url(run.pk))).text.count(SECRET) == 7
         assert SECRET not in reader.get(runs_url()).content.decode()
-        assert trusted.get(runs_url()).content.decode().count(SECRET) == 1
+        assert page_of(trusted.get(runs_url())).text.count(SECRET) == 3
 
     def test_the_claim_token_is_for_nobody(self) -> None:
         run = run_in("claimed")

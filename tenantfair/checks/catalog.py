@@ -113,24 +113,24 @@ CHECKS: Final = {
         ),
         Check(
             "tenantfair.W007",
-            "An age of RETENTION is seconds and not days (below 3600), or minutes and not months (6m).",
+            "An age in RETENTION may be too short: a bare 7 means seconds, and 6m means minutes.",
             'Write it with a unit, such as "7d".',
         ),
         Check(
             "tenantfair.W008",
-            "A step of a cron expression in PERIODIC does not give ticks that far apart.",
+            "A step in a cron expression of PERIODIC, such as */90, does not give that interval.",
             'For an interval, replace "cron" with "every", such as "every": "90m".',
         ),
         Check(
             "tenantfair.W009",
             "Completed runs are never deleted, so their table grows without limit (`--deploy` only).",
-            'Set RETENTION, such as {"completed": "7d", "failed": "90d", "cancelled": "30d"}. If you run'
+            'Set RETENTION, such as {"completed": "7d", "cancelled": "7d", "failed": "90d"}. If you run'
             " tenantfair_prune instead, silence this check.",
         ),
         Check(
             "tenantfair.W010",
             "There is no default time limit, so a task that hangs keeps its thread (`--deploy` only).",
-            'Set DEFAULT_TIMEOUT, such as "30min". If every task has a limit of its own, silence this check.',
+            'Set DEFAULT_TIMEOUT, such as "30m". If every task has a limit of its own, silence this check.',
         ),
         Check(
             "tenantfair.W011",

@@ -323,6 +323,7 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
     return replace(
         explanation,
         held_by=None,
+        has_long_runs=False,
         max_other_starts=None,
         threads=None,
         workers=0 if explanation.workers == 0 else None,

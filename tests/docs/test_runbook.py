@@ -36,6 +36,7 @@ INCIDENTS = {
     "Nothing starts": "test_nothing_starts",
     "Tasks hang": "test_tasks_hang",
     "The backlog keeps growing": None,
+    "A queue keeps being paused": None,
     "One tenant floods the queue": "test_one_tenant_floods",
     "A tenant or a run waits": "test_a_tenant_waits",
     "Failures rise after a deployment": "test_failures_rise",

@@ -60,12 +60,17 @@ def test_eight_default_workers_warn_before_they_fill_it_and_then_spend_no_retry(
     until(lambda: any(warning in worker.said() for worker in workers), "a worker warns")
     assert warning in warnings(stage)["connections_scarce"]
 
-    stage.enqueue("connection_tasks.query_and_wait", str(stage.folder), count=400)
-    until(lambda: sum(each.said().count("no connection left") for each in workers) > 100, "many are refused")
-    (stage.folder / "open").touch()
+    # Connected before: a client that is being refused takes one of the superuser's places for a moment.
+    with stage.connect() as session:
+        stage.enqueue("connection_tasks.query_and_wait", str(stage.folder), count=400)
+        until(
+            lambda: sum(each.said().count("no connection left") for each in workers) > 100, "many are refused"
+        )
+        (stage.folder / "open").touch()
 
-    stage.until_all("completed")
-    assert failures(stage) == 0
+        outcomes = "SELECT count(*) FILTER (WHERE status = 'completed'), sum(failures) FROM tenantfair_run"
+        until(lambda: session.execute(outcomes).fetchone()[0] == 400, "all runs complete")
+        assert session.execute(outcomes).fetchone() == (400, 0)
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 A test may fail only if `excused.toml` gives the reason, and none may be skipped for want of a program.
 """
 
+import os
 import shutil
 import subprocess
 import sys
@@ -81,9 +82,9 @@ def main(arguments):
     with TemporaryDirectory() as folder:
         clone, report = Path(folder, "release"), Path(folder, "report.xml")
         check_out(clone)
-        code = subprocess.call(
-            [sys.executable, "-m", "pytest", f"--junitxml={report}", *arguments], cwd=clone
-        )
+        command = [sys.executable, "-m", "pytest", f"--junitxml={report}", *arguments]
+        # A script that a test starts would otherwise find today's example project, which is installed.
+        code = subprocess.call(command, cwd=clone, env=os.environ | {"PYTHONPATH": str(clone)})
         if code not in (0, 1):  # pytest has not run all tests
             return code
         verdicts = judge(report, allowed)

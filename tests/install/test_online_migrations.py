@@ -102,10 +102,10 @@ def test_on_a_million_runs_only_index_builds_read_them_and_enqueues_commit_meanw
     with connection.execute_wrapper(watch):
         migrate(alias)
 
-    # Fourteen indexes are on the runs, seven on the tenants and two on the periodic tasks.
-    assert sorted(read >= RUNS for read in builds) == [False] * 9 + [True] * 14
+    # Sixteen indexes are on the runs, seven on the tenants and two on the periodic tasks.
+    assert sorted(read >= RUNS for read in builds) == [False] * 9 + [True] * 16
     assert sum(others) < 1000
-    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(23))})
+    assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(25))})
 
 
 def test_a_members_run_that_commits_while_the_migration_waits_starts_under_repeatable_read(alias, session):

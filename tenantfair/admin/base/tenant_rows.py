@@ -124,7 +124,7 @@ class TenantRows:
     def _name(self, row: Model) -> Name | None:
         try:
             whole = str(row).strip()
-        except Exception:
+        except Exception:  # the project's `__str__` may raise anything; the id is shown instead
             return None
         # Joining gives a plain string, also for a `SafeString`.
         text = "".join([*whole[:LONGEST_NAME], "…" * (len(whole) > LONGEST_NAME)])

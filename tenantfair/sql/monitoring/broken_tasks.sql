@@ -1,19 +1,9 @@
 -- The latest failures of each task that has failed `fewest` times since its last completed run, and once within `recent`.
--- It steps from one task to the next in tenantfair_run_task_failures, so that no task's runs hide another's.
 --
 -- A failure counts only while a run that completed after it would still be stored. `retention` is the age at which
 -- workers delete those. For pruning by hand, the oldest completed run stands in, beyond the last hour.
 WITH RECURSIVE task (prefix, steps) AS (
-    SELECT ''::text, 0
-    UNION ALL
-    SELECT next.prefix, task.steps + 1
-    FROM task
-    CROSS JOIN LATERAL (
-        SELECT left(task_path, 255) AS prefix FROM tenantfair_run
-        WHERE (status = 'failed' OR poisoned_at IS NOT NULL) AND left(task_path, 255) > task.prefix
-        ORDER BY 1 LIMIT 1
-    ) AS next
-    WHERE task.steps < %(tasks)s
+    {{ failed_task_steps }}
 ),
 known AS MATERIALIZED (
     SELECT greatest(statement_timestamp() - %(retention)s::interval, least(statement_timestamp() - interval '1 hour', (

@@ -23,7 +23,7 @@ def work(context, seconds=0, then=None, failures=0, progress=False):
     for step in range(steps):
         if progress:
             context.progress(step)
-        time.sleep(seconds / steps)
+        time.sleep(seconds / steps)  # the task's work, which holds its thread
     match then:
         case "query":
             Group.objects.count()

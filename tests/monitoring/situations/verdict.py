@@ -16,6 +16,8 @@ from tests.support.monitoring.alerting import RULES_FILE, promtool
 _MERGED_INTO = {"stalled": "no_worker", "runs_failing": "failures_rising"}
 # The banner has these only if the situation lists them: advice, and a culprit.
 _ONLY_IF_RIGHT = ("Add workers", "acme", "globex", "customer-", TASK)
+# The health check also names a tenant that only waits, which the banner leaves out.
+_ACME_ONLY_WAITS = {"a_queue_has_no_worker", "a_shared_rate_is_far_too_low"}
 
 
 def assert_people_are_told(situation, client):
@@ -32,7 +34,8 @@ def assert_people_are_told(situation, client):
     assert all(client.get(line.url).status_code == 200 for line in banner)
 
     assert "acme" not in health()[-1]
-    assert "acme" not in words or "acme" in health("--show-tenants")[-1]
+    is_named = "acme" in health("--show-tenants")[-1]
+    assert is_named == ("acme" in words) or situation.name in _ACME_ONLY_WAITS
 
 
 def assert_the_doctor_agrees(situation):

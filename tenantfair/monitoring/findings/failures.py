@@ -219,20 +219,18 @@ def _of_broken_tasks(figures: Figures, is_strict: bool) -> Iterator[Problem]:
     params = {
         "fewest": _FEWEST_FAILURES,
         "recent": _BROKEN_AT_MOST,
+        "pause": _OLDEST_FAILURE,
         "retention": None if kept is None else timedelta(seconds=kept),
         "tasks": _JUDGED_TASKS,
         "most_broken": _JUDGED_BROKEN_TASKS,
         "examined": EXAMINED,
+        "passed_over": _PASSED_OVER,
     }
     by_task = defaultdict(list)
     for row in Database(figures.using).dicts("broken_tasks", params):
         by_task[row["task_path"]].append(row)
     for rows in by_task.values():
-        few = rows[:_FEWEST_FAILURES]
-        # As in `_ongoing`, but a rare task may not run again for long.
-        if few[0]["age"] > max(_OLDEST_FAILURE, (few[-1]["age"] - few[0]["age"]) / 2):
-            continue
-        is_cut = len(rows) == EXAMINED
+        is_cut = len(rows) >= EXAMINED
         text = f"The last {_counted(rows, is_cut)} runs of a task have all failed."
         found = of_runs(
             "runs_failing", rows, text, figures, since=figures.now - rows[-1]["age"], is_cut=is_cut

@@ -1,4 +1,8 @@
--- The latest failures of each task that has failed `fewest` times since its last completed run, and once within `recent`.
+-- The latest failures of each task that has failed `fewest` times since its last completed run, and has not stopped.
+-- It has stopped if it has not failed within `recent`, or else for both `pause` and twice its usual distance.
+--
+-- So that one tenant's failures hide no others, the tasks that fail for most tenants come first, and a tenant has at most
+-- `examined` of a task's rows. Each run without a tenant counts as a tenant.
 --
 -- A failure counts only while a run that completed after it would still be stored. `retention` is the age at which
 -- workers delete those. For pruning by hand, the oldest completed run stands in, beyond the last hour.
@@ -30,22 +34,31 @@ broken AS MATERIALIZED (
         OFFSET 0
     ) AS unbroken
     CROSS JOIN LATERAL (
-        SELECT count(*) FILTER (WHERE at > unbroken.until) AS number, max(at) AS last_at
+        SELECT count(*) FILTER (WHERE at > unbroken.until) AS number, min(at) AS first_at, max(at) AS last_at,
+            count(DISTINCT nullif(scope_key, '')) + count(*) FILTER (WHERE scope_key = '') AS tenants
         FROM (
-            SELECT coalesce(finished_at, poisoned_at) AS at FROM tenantfair_run
+            SELECT scope_key, coalesce(finished_at, poisoned_at) AS at FROM tenantfair_run
             WHERE (status = 'failed' OR poisoned_at IS NOT NULL) AND left(task_path, 255) BETWEEN task.prefix AND task.prefix
             ORDER BY left(task_path, 255) DESC, coalesce(finished_at, poisoned_at) DESC LIMIT %(fewest)s
         ) AS latest
     ) AS failures
-    WHERE failures.number = %(fewest)s AND failures.last_at > statement_timestamp() - %(recent)s::interval
-    ORDER BY failures.last_at DESC LIMIT %(most_broken)s
+    WHERE failures.number = %(fewest)s AND statement_timestamp() - failures.last_at
+        <= least(%(recent)s::interval, greatest(%(pause)s::interval, (failures.last_at - failures.first_at) / 2))
+    ORDER BY failures.tenants DESC, failures.last_at DESC LIMIT %(most_broken)s
 )
 SELECT latest.pk, latest.task_path, latest.scope_key, statement_timestamp() - latest.at AS age
 FROM broken
 CROSS JOIN LATERAL (
-    SELECT id AS pk, task_path, scope_key, coalesce(finished_at, poisoned_at) AS at FROM tenantfair_run
-    WHERE (status = 'failed' OR poisoned_at IS NOT NULL) AND left(task_path, 255) BETWEEN broken.prefix AND broken.prefix
-    ORDER BY left(task_path, 255) DESC, coalesce(finished_at, poisoned_at) DESC LIMIT %(examined)s
+    SELECT * FROM (
+        SELECT *, row_number() OVER (PARTITION BY scope_key ORDER BY at DESC) AS place
+        FROM (
+            SELECT id AS pk, task_path, scope_key, coalesce(finished_at, poisoned_at) AS at FROM tenantfair_run
+            WHERE (status = 'failed' OR poisoned_at IS NOT NULL) AND left(task_path, 255) BETWEEN broken.prefix AND broken.prefix
+                AND coalesce(finished_at, poisoned_at) > broken.until
+            ORDER BY left(task_path, 255) DESC, coalesce(finished_at, poisoned_at) DESC LIMIT %(passed_over)s
+        ) AS failures
+    ) AS placed
+    WHERE place <= %(examined)s
+    ORDER BY at DESC LIMIT 2 * %(examined)s
 ) AS latest
-WHERE latest.at > broken.until
 ORDER BY latest.at DESC

@@ -378,12 +378,18 @@ def test_a_rare_task_is_judged_by_its_own_last_runs(monkeypatch, minutes_ago, co
     assert [each.task_path for each in monitoring.problems()] == ["shop.invoice"] * is_broken
 
 
-def test_one_tenants_flood_of_failures_does_not_hide_a_task_that_is_broken_for_all(monkeypatch):
+@pytest.mark.parametrize(
+    "flooded",
+    [["shop.export"], ["shop.invoice"], [f"shop.export{number}" for number in range(15)]],
+    ids=["another task", "the same task", "many tasks"],
+)
+def test_one_tenants_flood_of_failures_does_not_hide_a_task_that_is_broken_for_all(monkeypatch, flooded):
     monkeypatch.setattr(failures, "EXAMINED", 20)
     busy_site()
     for tenant in "abcdef":
         fail([20], tenant, task_path="shop.invoice")
-    add_runs("acme", 100, "failed", finished_at=ago(0))
+    for task_path in flooded:
+        add_runs(["acme"], 100, "failed", task_path=task_path, finished_at=ago(0))
 
     assert [each.task_path for each in monitoring.problems(kinds=["runs_failing"])] == ["shop.invoice"]
 

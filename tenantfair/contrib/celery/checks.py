@@ -9,7 +9,7 @@ from typing import Final
 from celery import Celery, Task, signals
 from celery.app.defaults import DEFAULTS
 from celery.worker.control import Panel
-from django.core.checks import CheckMessage, Error, Warning
+from django.core.checks import CheckMessage, Error, Info, Warning
 from django.urls import get_resolver
 from kombu.common import Broadcast
 
@@ -82,6 +82,7 @@ def _broker(app: Celery) -> Iterator[CheckMessage]:
 
 
 def _other_brokers(app: Celery) -> Iterator[CheckMessage]:
+    """Report the other apps that keep a broker. That is no warning, because one may serve another service."""
     with suppress(Exception):  # Django's own checks report that
         _ = get_resolver().url_patterns  # another app may be imported only there
     for other in internals.other_apps(app):
@@ -90,15 +91,15 @@ def _other_brokers(app: Celery) -> Iterator[CheckMessage]:
             if url and not str(url).startswith(options.URL) and not other.conf.task_always_eager:
                 detail = f"A second Celery app, {other.main!r}, sends its tasks to another broker"
                 hint = f"Set the environment variable CELERY_BROKER_URL={options.URL} for all apps."
-                yield Warning(detail, hint=hint, id="tenantfair.W209")
+                yield Info(detail, hint=hint, id="tenantfair.I201")
 
 
 def check_eagerness() -> Iterator[CheckMessage]:
-    """Warn if tasks run in their senders. Some projects turn that on when they find no broker."""
+    """Report that tasks run in their senders. Some projects turn that on when they find no broker."""
     with suppress(ConfigurationError):  # `check_app()` reports it
         if options.get_app().conf.task_always_eager:
             detail = "Celery's task_always_eager is on, so no task reaches a worker"
-            yield Warning(detail, hint="Set CELERY_TASK_ALWAYS_EAGER = False.", id="tenantfair.W210")
+            yield Info(detail, hint="Set CELERY_TASK_ALWAYS_EAGER = False.", id="tenantfair.I202")
 
 
 def _no_effect(what: str, hint: str) -> Warning:

@@ -3,7 +3,7 @@
 import pytest
 from celery import Celery, signals
 from celery.worker.control import Panel
-from django.core.checks import run_checks
+from django.core.checks import WARNING, run_checks
 from kombu.common import Broadcast
 
 from tenantfair.contrib.celery import checks
@@ -130,15 +130,15 @@ def test_a_private_name_that_celery_has_lost_is_reported(monkeypatch):
     assert ids() == ["W012"]
 
 
-def deployment_ids():
+def deployment_ids(level=0):
     found = run_checks(tags=["tenantfair"], include_deployment_checks=True, databases=[])
-    return {message.id.removeprefix("tenantfair.") for message in found}
+    return {message.id.removeprefix("tenantfair.") for message in found if message.is_serious(level)}
 
 
 def test_eager_tasks_are_reported_for_a_deployment_only(conf):
-    assert "W210" not in deployment_ids()
+    assert "I202" not in deployment_ids()
     conf.task_always_eager = True
-    assert ("W210" in deployment_ids(), ids()) == (True, [])
+    assert ("I202" in deployment_ids(), ids()) == (True, [])
 
 
 def test_celerys_time_limit_is_enough_unless_there_are_other_tasks(conf, settings):
@@ -150,7 +150,15 @@ def test_celerys_time_limit_is_enough_unless_there_are_other_tasks(conf, setting
     assert "W010" in deployment_ids()
 
 
-@pytest.mark.parametrize(("broker", "expected"), [("memory://", ["W209"]), ("tenantfair://", []), (None, [])])
+@pytest.mark.parametrize(("broker", "expected"), [("memory://", ["I201"]), ("tenantfair://", []), (None, [])])
 def test_a_second_app_with_a_broker_of_its_own_is_reported(broker, expected):
     with Celery("second", broker=broker, set_as_current=False):
         assert ids() == expected
+
+
+def test_neither_a_second_broker_nor_eager_tasks_fail_a_check_that_stops_at_warnings(conf):
+    before = deployment_ids(level=WARNING)
+    conf.task_always_eager = True
+    with Celery("second", broker="memory://", set_as_current=False):
+        assert deployment_ids() >= {"I201", "I202"}
+        assert deployment_ids(level=WARNING) == before

@@ -92,6 +92,8 @@ def caught_up(tenant):
 ROW = [("row", TENANT)]
 OUTAGE = disturbed("restart", 1, 6, "default")
 REPLACED = fanned_out(but="east-moving") + caught_up("east-moving")
+NEXT_TICK = [each for tenant in QUIET for each in caught_up(tenant)]
+LOCKED_OUT = fanned_out(but="east-2") + NEXT_TICK
 DOOMED = line("doomed", run="a", state="failed", error="TaskTimeout")
 TWO_AT_ONCE = ran("a", 2, 9) + ran("b", 4, 9)
 REPEAT = ran("a", 1, 2) + ran("a", 5, 6)
@@ -334,12 +336,10 @@ CASES = [
     ("a_fan_out_leaves_no_tenant_out", REPLACED, OUTAGE, disturbed("restart", 1, 4, "default")),
     ("a_fan_out_leaves_no_tenant_out", REPLACED, OUTAGE, disturbed("restart", 8, 9, "default")),
     ("a_fan_out_leaves_no_tenant_out", OUTAGE, REPLACED, fanned_out(but="east-moving")),
-    (
-        "a_fan_out_leaves_no_tenant_out",
-        OUTAGE + [each for tenant in QUIET for each in caught_up(tenant)],
-        fanned_out(but="east-moving"),
-        fanned_out(but="east-2"),
-    ),
+    ("a_fan_out_leaves_no_tenant_out", OUTAGE, fanned_out(but="east-moving") + NEXT_TICK, LOCKED_OUT),
+    ("a_fan_out_leaves_no_tenant_out", LOCKED_OUT, disturbed("stop", 1, 6), disturbed("stop", 1, 4)),
+    ("a_fan_out_leaves_no_tenant_out", LOCKED_OUT, disturbed("stop", 1, 6), disturbed("kill", 1, 6)),
+    ("a_fan_out_leaves_no_tenant_out", disturbed("stop", 1, 6), LOCKED_OUT, fanned_out(but="east-2")),
     ("no_schedule_stops", line("calm", 5) + ticked(SCHEDULES - {*ROW}, 6), ticked(ROW, 6), ticked(ROW, 4)),
     (
         "a_shared_cap_holds",

@@ -71,19 +71,25 @@ def rule_a_fan_out_leaves_no_tenant_out(history):
         fired = {home(tenant) for tenant in served.intersection(SETTLED)}
         owed = QUIET if fired == set(ALIASES) else [tenant for tenant in SETTLED if home(tenant) in fired]
         for tenant in sorted(set(owed) - served):
-            if not (tenant in MOVING and _is_replaced_in_an_outage(history, entries, tenant, when)):
+            if not _is_replaced(entries, tenant, when, _obstacles(history, tenant)):
                 yield f"{tenant} missed the tick of {when:.0f}"
 
 
-def _is_replaced_in_an_outage(history, entries, tenant, when):
-    """Return whether a server was down after the next tick was due, and before the tenant got a later one.
+def _obstacles(history, tenant):
+    """Return the disturbances that can keep a tick from one tenant while the others get it.
 
-    A moving tenant's tick needs both databases, and after an outage only the latest tick counts.
+    A worker that is stopped inside a transaction keeps its lock on the tenant's count. A moving tenant's tick
+    also needs both databases.
     """
+    kinds = ("stop", "restart") if tenant in MOVING else ("stop",)
+    return [line for line in history.lines("disturbance") if line.kind in kinds]
+
+
+def _is_replaced(entries, tenant, when, obstacles):
+    """Return whether an obstacle lasted until the next tick was due, and the tenant then got a later one."""
     later = [one.facts["fired_at"] for one in entries if one.tenant == tenant and one.facts["tick"] > when]
     return bool(later) and any(
-        outage.at >= when + ENTRY["every"] and outage.began < min(later)
-        for outage in history.lines("disturbance", kind="restart")
+        obstacle.at >= when + ENTRY["every"] and obstacle.began < min(later) for obstacle in obstacles
     )
 
 

@@ -30,6 +30,13 @@ def connectable(east, django_db_blocker):  # noqa: F811
         yield
 
 
+@pytest.fixture
+def lasting_reservations(monkeypatch):
+    """On a busy machine a claim could outlast its reservation, and its runs would be given back."""
+    for bound in ("_SHORTEST_RESERVATION", "_LONGEST_RESERVATION"):
+        monkeypatch.setattr(f"tenantfair.worker.pool.{bound}", LONGEST_WAIT_SECONDS)
+
+
 @task
 def relay(tenants):
     if tenants:
@@ -114,7 +121,7 @@ def test_max_tasks_counts_the_starts_on_all_databases():
 
 
 @pytest.mark.slow
-def test_one_database_can_fill_the_worker_and_each_then_sees_it_full():
+def test_one_database_can_fill_the_worker_and_each_then_sees_it_full(lasting_reservations):
     held = [runs.enqueue(meet, args=["fills the worker"], tenant_id="e") for _ in range(2)]
     with running(worker(concurrency=2, worker_id="both")) as code:
         until(lambda: all(runs.get(run).state == "claimed" for run in held), "both threads are busy")
@@ -132,11 +139,8 @@ def test_one_database_can_fill_the_worker_and_each_then_sees_it_full():
 
 
 @pytest.mark.slow
-def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(settings, monkeypatch):
+def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(settings, lasting_reservations):
     settings.TENANTFAIR |= {"SHARE": "slots", "DEFAULT_MAX_ACTIVE_RUNS": 10}
-    # On a busy machine a claim could outlast its reservation.
-    for bound in ("_SHORTEST_RESERVATION", "_LONGEST_RESERVATION"):
-        monkeypatch.setattr(f"tenantfair.worker.pool.{bound}", LONGEST_WAIT_SECONDS)
     for number in range(10):
         runs.enqueue(meet, args=[f"long run {number}"], tenant_id="acme")
     long_runs = Run.objects.filter(claim_token__isnull=False)
@@ -156,7 +160,7 @@ def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(
     assert held == 1
 
 
-def test_long_runs_on_two_databases_leave_one_reserve_that_serves_both(settings):
+def test_long_runs_on_two_databases_leave_one_reserve_that_serves_both(settings, lasting_reservations):
     settings.TENANTFAIR |= {"SHARE": "slots", "DEFAULT_MAX_ACTIVE_RUNS": 100}
 
     def start_long_runs(tenant, alias, count, started):
@@ -195,7 +199,7 @@ def test_a_grant_that_comes_after_its_threads_went_elsewhere_is_given_back():
 
 
 @pytest.mark.slow
-def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(monkeypatch):
+def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(monkeypatch, lasting_reservations):
     monkeypatch.setattr("tenantfair.worker.databases._AWAY_SECONDS", 0.2)
     enqueue("e1", "e2", each=2)
     away = threading.Event()
@@ -209,13 +213,15 @@ def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(m
     monkeypatch.setattr(runs, "settle", settle_elsewhere)
     mine = worker(concurrency=2, max_tasks=14)
     with running(mine) as code:
-        until(lambda: mine.tasks_left == 10, "the second database is at its back-pressure")
-        enqueue("acme", each=10)
-        # It would have to wait for ever for the other outcomes, so it gives them up.
-        monkeypatch.setattr(Runtime, "is_healthy", property(lambda self: self.config.using != EAST))
-        assert code.result(LONGEST_WAIT_SECONDS) == EXIT_UNDRAINED
-    away.set()
-    assert (completed("default"), mine._wait_until_drained(LONGEST_WAIT_SECONDS)) == (10, True)
+        try:
+            until(lambda: mine.tasks_left == 10, "the second database is at its back-pressure")
+            enqueue("acme", each=10)
+            # It would have to wait for ever for the other outcomes, so it gives them up.
+            monkeypatch.setattr(Runtime, "is_healthy", property(lambda self: self.config.using != EAST))
+            assert code.result(LONGEST_WAIT_SECONDS) == EXIT_UNDRAINED
+        finally:
+            away.set()
+    assert (mine._wait_until_drained(LONGEST_WAIT_SECONDS), completed("default")) == (True, 10)
     assert mine._close(LONGEST_WAIT_SECONDS)
 
 

@@ -63,8 +63,9 @@ class DatabaseState:
         # Why the database does not fit the settings or the code. Nothing is claimed while it is set.
         self.misfit: BaseException | None = None
         self.healthy_at = time.monotonic()
-        # For `until_idle`: when the last poll that found nothing began, and whether maintenance is under way.
-        self.idle_at = -math.inf
+        # For `until_idle`: when the current poll began, when the last one that found nothing began, and
+        # whether maintenance is under way.
+        self.polling_since = self.idle_at = -math.inf
         self.is_maintaining = config.until_idle
 
     @property
@@ -273,7 +274,9 @@ class Databases:
             unchecked = {alias: state for alias, state in self.states.items() if state.idle_at <= since}
             if awaited := [state for state in unchecked.values() if not state.is_away]:
                 for state in awaited:
-                    state.dispatcher_wakeup.request()
+                    # A poll that is requested again before it ends does not count as idle.
+                    if state.polling_since <= since:
+                        state.dispatcher_wakeup.request()
                 return
             if served and self._maintained_at <= last_start:
                 # A finished run may need a follow-up, and a task's enqueue may need forwarding.

@@ -111,6 +111,17 @@ def test_a_batch_ends_only_when_no_task_has_left_work_on_another_database(caplog
     assert all(record.getMessage().startswith(f"[{record.database}] Run ") for record in settled)
 
 
+def test_a_batch_ends_although_one_database_answers_slowly():
+    """The main thread asks once a second whether all are idle. Here that happens during every poll."""
+    mine = worker(until_idle=True)
+    enqueue("acme", "e")
+
+    with on_east(claim, "next_claim_in", lambda: mine._databases.stop_if_all_idle()), running(mine) as code:
+        assert code.result(LONGEST_WAIT_SECONDS) == EXIT_DRAINED
+
+    assert (completed("default"), completed(EAST)) == (1, 1)
+
+
 @pytest.mark.slow
 def test_max_tasks_counts_the_starts_on_all_databases():
     enqueue("acme", "e", each=6)

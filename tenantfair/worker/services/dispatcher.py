@@ -159,6 +159,7 @@ class Dispatcher(Service):
                 self._is_alarmed = self.is_failing = False
                 self._availability.succeeded(DISPATCHER)
         finally:
+            self.context.state.polling_since = -math.inf
             self._threads.release()
 
     def _on_stop(self) -> None:
@@ -176,7 +177,7 @@ class Dispatcher(Service):
             self.answered_at = time.monotonic()
         if context.state.misfit is not None and not self._prepare_again():
             raise _Pause
-        began = time.monotonic()
+        began = context.state.polling_since = time.monotonic()
         may_end = self.config.until_idle and not (context.leases or context.databases.is_busy)
         if self._reserve() == 0:
             return was_in_doubt

@@ -55,6 +55,8 @@ def check_out(folder):
     subprocess.run(["git", "-C", folder, "checkout", "--quiet", COMMITS[LAST_RELEASE]], check=True)
     shutil.rmtree(folder / "tenantfair")
     shutil.copytree(ROOT / "tenantfair", folder / "tenantfair", ignore=shutil.ignore_patterns("__pycache__"))
+    # Its tests of migrations compare their result with this snapshot.
+    shutil.copy(ROOT / "tests/sql/schema.sql", folder / "tests/sql")
     for path in (folder / "tests").rglob("*.py"):
         text = path.read_text()
         for old, new in RENAMED.items():

@@ -48,3 +48,5 @@ def _on_stop(handler: Callable[..., object], number: int, frame: FrameType | Non
         handler(number, frame)
     else:
         deferred.append(number)
+        if len(deferred) > 1:  # the second signal came before its handler was replaced
+            sys.exit()

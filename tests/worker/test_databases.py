@@ -116,7 +116,7 @@ def test_a_batch_ends_although_one_database_answers_slowly():
     mine = worker(until_idle=True)
     enqueue("acme", "e")
 
-    with on_east(claim, "next_claim_in", lambda: mine._databases.stop_if_all_idle()), running(mine) as code:
+    with on_east(claim, "next_claim_in", mine._databases.stop_if_all_idle), running(mine) as code:
         assert code.result(LONGEST_WAIT_SECONDS) == EXIT_DRAINED
 
     assert (completed("default"), completed(EAST)) == (1, 1)
@@ -150,7 +150,9 @@ def test_one_database_can_fill_the_worker_and_each_then_sees_it_full(lasting_res
 
 
 @pytest.mark.slow
-def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(settings, lasting_reservations):
+def test_with_shared_slots_long_runs_on_one_database_do_not_collect_the_threads(
+    settings, lasting_reservations
+):
     settings.TENANTFAIR |= {"SHARE": "slots", "DEFAULT_MAX_ACTIVE_RUNS": 10}
     for number in range(10):
         runs.enqueue(meet, args=[f"long run {number}"], tenant_id="acme")
@@ -210,7 +212,9 @@ def test_a_grant_that_comes_after_its_threads_went_elsewhere_is_given_back():
 
 
 @pytest.mark.slow
-def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(monkeypatch, lasting_reservations):
+def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(
+    monkeypatch, lasting_reservations
+):
     monkeypatch.setattr("tenantfair.worker.databases._AWAY_SECONDS", 0.2)
     enqueue("e1", "e2", each=2)
     away = threading.Event()

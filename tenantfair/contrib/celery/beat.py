@@ -15,6 +15,8 @@ from functools import partial
 from types import FrameType
 from typing import Final
 
+from django.db import connections
+
 _STOPS: Final = (signal.SIGTERM, signal.SIGINT)
 # During a send, the signals that wait for its end.
 _deferred: Final[ContextVar[list[int]]] = ContextVar("tenantfair_celery_deferred_stop")
@@ -37,6 +39,7 @@ def sending() -> Iterator[None]:
     finally:
         _deferred.reset(token)
         if deferred:
+            connections.close_all()  # a second signal may have left one in the middle of a query
             sys.exit()  # beat saves its schedule as it exits
 
 

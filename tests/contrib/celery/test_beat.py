@@ -3,8 +3,10 @@
 import signal
 
 import pytest
+from django.db import connection
 
 from tenantfair.contrib.celery import beat
+from tenantfair.models import Run
 
 
 def test_a_second_signal_ends_a_send_even_inside_the_handler_of_the_first(monkeypatch):
@@ -24,3 +26,19 @@ def test_a_second_signal_ends_a_send_even_inside_the_handler_of_the_first(monkey
         send()
 
     assert (arriving, steps) == ([], [])
+
+
+@pytest.mark.django_db(transaction=True)
+def test_beat_can_save_its_schedule_after_an_exit_in_the_middle_of_a_query(monkeypatch):
+    def send():
+        connection.ensure_connection()
+        with monkeypatch.context() as patch, beat.sending():
+            patch.setattr(signal, "signal", lambda number, handler: None)
+            beat._on_stop(pytest.fail, signal.SIGINT, None)
+            connection.connection.pgconn.send_query(b"SELECT 1")
+            beat._on_stop(pytest.fail, signal.SIGTERM, None)
+
+    with pytest.raises(SystemExit):
+        send()
+
+    assert Run.objects.count() == 0

@@ -7,6 +7,9 @@ from django.core.checks.registry import registry
 
 from tenantfair import checks
 
+# Django's checks of the models ask for the server's version.
+pytestmark = pytest.mark.django_db
+
 READY = {"DEFAULT_MAX_ACTIVE_RUNS": 7, "RETENTION": {"completed": "7d"}, "DEFAULT_TIMEOUT": "30min"}
 
 

@@ -1,8 +1,8 @@
 -- The latest failures of each task that has failed `fewest` times since its last completed run, and has not stopped.
 -- It has stopped if it has not failed within `recent`, or else for both `pause` and twice its usual distance.
 --
--- So that one tenant's failures hide no others, the tasks that fail for most tenants come first, and a tenant has at most
--- `examined` of a task's rows. Each run without a tenant counts as a tenant.
+-- To see past one tenant's flood, the tasks that fail for most tenants come first. Of a task's last `passed_over` failures,
+-- a tenant contributes at most `examined`. Each run without a tenant counts as a tenant.
 --
 -- A failure counts only while a run that completed after it would still be stored. `retention` is the age at which
 -- workers delete those. For pruning by hand, the oldest completed run stands in, beyond the last hour.

@@ -79,13 +79,13 @@ def test_the_quick_start_is_measured_with_the_readmes_settings_alone():
 
 def test_a_fleet_and_a_request_are_measured_with_their_targets():
     with harness.start(0.005) as bench, bench.scope():
-        claims, wait = workers.measure_fleet(bench, bench.quick_start())
-        assert (claims > 0, wait > 0) == (True, True)
         try:
+            fleet = list(workloads.fleet(bench))
             rows = [*workloads.connections(bench), *workloads.request(bench)]
         except harness.NotRun as reason:
             pytest.skip(str(reason))
 
+    assert [row.figure > 0 for row in fleet] == [True] * 4
     assert [(row.figure > 0, row.at_most) for row in rows] == [(True, 4), (True, 1 + workloads.NOISE)]
 
 

@@ -55,7 +55,7 @@ def measure_drain(bench, client, enqueue, runs, slots=None):
     return (len(times) - 1) / (times[-1] - times[0])
 
 
-def measure_fleet(bench, client, enqueue="enqueue_one", slots=None):
+def measure_fleet(bench, client, enqueue="enqueue_one", slots=None, *flags):
     """Enqueue single runs for many idle workers. Return the claims for each run, and the median wait."""
     size, runs = bench.size(FLEET, least=2), bench.size(50, least=5)
     log = Path(client.environment["BENCH_STARTS"])
@@ -66,7 +66,7 @@ def measure_fleet(bench, client, enqueue="enqueue_one", slots=None):
         with bench.scope():
             fleet = [bench.beside(client) for _ in range(size)]
             for worker in fleet:
-                worker.send("work", slots)
+                worker.send("work", slots, *flags)
             listening = f"{_OWN_SESSIONS} AND query ~ '^LISTEN' AND query !~ 'trial'"
             _wait_for_count(connection, listening, size)
             for _ in range(runs):

@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 from collections import Counter
+from functools import partial
 from typing import Any
 
 import django
@@ -23,6 +24,7 @@ class Crowd:
     """Dispatchers with one thread each; what they are granted, they hold."""
 
     def __init__(self, size: int) -> None:
+        from tenantfair import claim
         from tenantfair.signals import claim_observed
         from tests.support.worker_parts import DispatcherRig
 
@@ -30,6 +32,8 @@ class Crowd:
         self.polls = [0] * size
         self._changed = threading.Condition()
         claim_observed.connect(self._observe)
+        self._claiming = self.most_claiming = 0
+        claim.claim_due = partial(self._count_claim, claim.claim_due)
         self._rigs = [DispatcherRig(threads=1, worker_id="crowd") for _ in range(size)]
         own = self._rigs[0].context.connections
         own.probe()
@@ -54,6 +58,16 @@ class Crowd:
                 self._changed.notify_all()
 
         dispatcher._step_safely = counted
+
+    def _count_claim(self, claim_due: Any, *args: Any, **kwargs: Any) -> Any:
+        with self._changed:
+            self._claiming += 1
+            self.most_claiming = max(self.most_claiming, self._claiming)
+        try:
+            return claim_due(*args, **kwargs)
+        finally:
+            with self._changed:
+                self._claiming -= 1
 
     def _observe(self, *, result: str, **_: Any) -> None:
         self.results[result] += 1
@@ -90,7 +104,12 @@ def main() -> None:
     crowd = Crowd(int(sys.argv[1]))
     for line in sys.stdin:
         getattr(crowd, line.strip())()
-        answer = {"results": crowd.results, "launched": crowd.launched, "polls": sum(crowd.polls)}
+        answer = {
+            "results": crowd.results,
+            "launched": crowd.launched,
+            "polls": sum(crowd.polls),
+            "most_claiming": crowd.most_claiming,
+        }
         print(json.dumps(answer), flush=True)
         if line.strip() == "stop":
             return

@@ -54,6 +54,8 @@ class Crowds:
         self.results: Counter[str] = Counter()
         self.launched: list[str] = []
         self.polls = 0
+        # The most claims that any one process has had in flight.
+        self.most_claiming = 0
 
     def tell(self, what: str) -> None:
         for process in self.processes:
@@ -69,6 +71,7 @@ class Crowds:
         self.results = sum((Counter(answer["results"]) for answer in answers), Counter())
         self.launched = [run_id for answer in answers for run_id in answer["launched"]]
         self.polls = sum(answer["polls"] for answer in answers)
+        self.most_claiming = max(answer["most_claiming"] for answer in answers)
 
     def close(self) -> None:
         for process in self.processes:
@@ -87,11 +90,12 @@ def test_three_hundred_idle_dispatchers_wake_together_without_a_storm(roomy_stag
         ids = roomy_stage.enqueue("quick", count=_RUNS)
         crowds.tell("wake")
         calls = sum(crowds.results.values())
-        refused = calls - crowds.results["ok"]
         assert sorted(crowds.launched) == sorted(ids)
-        assert refused < calls / 20
-        # Whoever comes too late is told so by its question: few calls are in vain.
-        assert calls <= _RUNS + 2 * _PROCESSES + refused
+        # So at most three claims wait for the policy row. How many of them time out depends on the machine.
+        assert crowds.most_claiming == 1
+        assert set(crowds.results) <= {"ok", "lock_contention"}
+        # The idle check stops the dispatchers that come too late, so few calls are in vain.
+        assert crowds.results["ok"] <= _RUNS + 2 * _PROCESSES
 
         crowds.tell("wake")
         assert sum(crowds.results.values()) == calls

@@ -109,13 +109,20 @@ def test_a_task_that_kills_its_worker_starts_as_often_as_it_may_and_frees_its_sl
 def test_tasks_that_compute_past_their_lease_run_once(
     make_stage: Callable[..., Stage], task: str, count: int
 ) -> None:
-    stage = make_stage(DEFAULT_MAX_ACTIVE_RUNS=count, CONCURRENCY=count)
+    # The watchdog starts to connect after 2.5 heartbeats at most. On a busy machine that takes seconds.
+    stage = make_stage(
+        DEFAULT_MAX_ACTIVE_RUNS=count, CONCURRENCY=count, LEASE_SECONDS=5, HEARTBEAT_INTERVAL=0.5
+    )
     stage.start_worker()
     # Another has room for all that is lost.
     stage.start_worker()
     stage.enqueue(task, 2.5 * stage.tenantfair["LEASE_SECONDS"], count=count)
 
     with stage.watched():
+        # Threads that compute start one after the other, so each gets a wait of its own.
+        for ended in range(count):
+            until(lambda: len(stage.ledger.events("end")) > ended, f"more than {ended} tasks end")  # noqa: B023
+            assert "is no longer this worker's" not in "".join(worker.said() for worker in stage.workers)
         stage.until_all("completed")
 
     assert len(stage.ledger.events("start")) == count

@@ -20,12 +20,14 @@ _SUSPENDABLE: Final = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_A
 def release(error: BaseException) -> None:
     """Clear the finished frames of `error` and its causes. Call it after the failure has been reported."""
     seen: set[FrameType] = set()
-    for member in errors.linked(error):
-        frames = errors.frames_of(member)
-        for frame in frames:
-            _clear_with_callers(frame, seen)
-        if not all(map(_is_safe_to_clear, frames)):
-            # Only as a last resort, because a log handler may still want to format the traceback.
+    members = errors.linked(error)
+    frames = [frame for member in members for frame in errors.frames_of(member)]
+    for frame in frames:
+        _clear_with_callers(frame, seen)
+    if not all(map(_is_safe_to_clear, frames)):
+        # Only as a last resort, because a log handler may still want to format the tracebacks. All have to
+        # go, because a cause's frames lead to the uncleared frame through their callers.
+        for member in members:
             BaseException.with_traceback(member, None)
 
 

@@ -19,29 +19,30 @@ _SUSPENDABLE: Final = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_A
 
 def release(error: BaseException) -> None:
     """Clear the finished frames of `error` and its causes. Call it after the failure has been reported."""
-    seen: set[FrameType] = set()
-    members = errors.linked(error)
-    frames = [frame for member in members for frame in errors.frames_of(member)]
-    for frame in frames:
-        _clear_with_callers(frame, seen)
-    if not all(map(_is_safe_to_clear, frames)):
-        # Only as a last resort, because a log handler may still want to format the tracebacks. All have to
-        # go, because a cause's frames lead to the uncleared frame through their callers.
-        for member in members:
+    cleared: set[FrameType] = set()
+    for member in errors.linked(error):
+        frames = errors.frames_of(member)
+        for frame in frames:
+            _clear_with_callers(frame, cleared)
+        if not all(map(_is_safe_to_clear, frames)):
+            # Only as a last resort, because a log handler may still want to format the traceback.
             BaseException.with_traceback(member, None)
 
 
-def _clear_with_callers(frame: FrameType | None, seen: set[FrameType]) -> None:
+def _clear_with_callers(frame: FrameType | None, cleared: set[FrameType]) -> None:
     """Clear the callers too: `errors.from_task()` has cut them from the traceback, but they stay linked."""
-    with suppress(RuntimeError):  # the frame has not finished, and so neither have its callers
-        while frame is not None and frame not in seen:
-            seen.add(frame)
-            caller = frame.f_back
-            if _is_safe_to_clear(frame):
-                frame.clear()
+    chain = []
+    while frame is not None and frame not in cleared:
+        chain.append(frame)
+        frame = frame.f_back
+    for each in reversed(chain):
+        # A frame that still names a finished caller has finished too: a suspended one names none.
+        if _is_safe_to_clear(each) or each.f_back in cleared:
+            with suppress(RuntimeError):  # the frame has not finished
+                each.clear()
+                cleared.add(each)
                 # Before Python 3.13, this refreshes the copy that Sentry's reading has left in the frame.
-                _ = frame.f_locals
-            frame = caller
+                _ = each.f_locals
 
 
 def _is_safe_to_clear(frame: FrameType) -> bool:

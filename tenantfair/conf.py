@@ -90,6 +90,7 @@ class Settings:
     task_modules: tuple[str, ...] | None = None
     tenant_from_request: str | None = None
     tenant_model: str | None = None
+    admin_schemas: tuple[str, ...] | None = None
     share: Share = "starts"
     reserve: int | None = None
     default_rate: str | None = None
@@ -372,9 +373,9 @@ def _model(key: str, value: object) -> str:
     return value
 
 
-def _modules(key: str, value: object) -> tuple[str, ...]:
+def _names(kind: str, key: str, value: object) -> tuple[str, ...]:
     if not isinstance(value, list | tuple) or not all(isinstance(name, str) for name in value):
-        raise _refused(key, "a list of module names", value, 'make a list of it with text.split(",")')
+        raise _refused(key, f"a list of {kind} names", value, 'make a list of it with text.split(",")')
     return tuple(value)
 
 
@@ -501,9 +502,10 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "LISTEN": _boolean,
     "LISTEN_DATABASE": _alias,
     "LOG_TENANTS": _boolean,
-    "TASK_MODULES": _modules,
+    "TASK_MODULES": partial(_names, "module"),
     "TENANT_FROM_REQUEST": _path,
     "TENANT_MODEL": _model,
+    "ADMIN_SCHEMAS": partial(_names, "schema"),
     "PERIODIC": _periodic,
     "RETENTION": _retention,
 }

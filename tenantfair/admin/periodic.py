@@ -198,6 +198,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     A `get_queryset` that limits staff to some tenants also limits the tenants that they can enter.
     """
 
+    obeys_limits = False
     form = PeriodicTaskForm
     actions = ("run_now",)
     change_list_template = "tenantfair/admin/periodic_list.html"

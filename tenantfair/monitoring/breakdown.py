@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Final
 
+from django.contrib.postgres.expressions import ArraySubquery
 from django.db import models
 from django.db.models import F, Q, QuerySet
 
@@ -165,7 +166,7 @@ def _grouped(
         order = order if order[0].endswith("scope_key") else ("scope_key", *order)
         window = runs.filter(index.scope_rows, scope_key__in=scope_keys).order_by(*order)
     # As an array, so that no plan walks the primary key to join it.
-    ids = models.Func(window.values("pk")[:WINDOW], template="ANY(ARRAY%(expressions)s)")
+    ids = models.Func(ArraySubquery(window.values("pk")[:WINDOW]), function="ANY")
     is_read = models.Func(
         F("pk"), ids, template="%(expressions)s", arg_joiner=" = ", output_field=models.BooleanField()
     )

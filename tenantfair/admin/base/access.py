@@ -15,9 +15,10 @@ from django.db.models import Exists, Model, OuterRef, QuerySet
 from django.http import HttpRequest
 
 from tenantfair import audit
+from tenantfair.admin.base.customers import is_customer, selects_tenants
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.db import sqlstates
-from tenantfair.models import Partition, Run
+from tenantfair.models import AuditEntry, Batch, Lease, Partition, Run
 from tenantfair.runs.states import INDEXED_BY_TENANT
 
 M = TypeVar("M", bound=Model)
@@ -62,7 +63,29 @@ class Access:
     def admin_of(self, model: type[Model]) -> admin.ModelAdmin[Any] | None:
         """Return the site's admin of `model`, or None if it has none that the user may view."""
         page = self.site.get_model_admin(model) if self.site.is_registered(model) else None
-        return page if page and page.has_view_or_change_permission(self.request) else None
+        is_viewable = page and self.is_open(page) and page.has_view_or_change_permission(self.request)
+        return page if is_viewable else None
+
+    def is_open(self, page: admin.ModelAdmin[Any]) -> bool:
+        """Return whether the user's permissions count on a page. A customer's count only if it is limited."""
+        if not is_customer(self.request):
+            return True
+        known: dict[object, bool] = vars(self.request).setdefault("_tenantfair_open_pages", {})
+        if page not in known:
+            known[page] = True  # for a `get_queryset()` that asks for a permission
+            try:
+                is_open = self._is_limited_to_tenants(page)
+            finally:
+                del known[page]
+            known[page] = is_open
+        return known[page]
+
+    def _is_limited_to_tenants(self, page: admin.ModelAdmin[Any]) -> bool:
+        # Batches, leases and the history take the limit of runs and tenants, if there is one.
+        may_have_own = issubclass(page.model, Batch | AuditEntry | Lease) and not self.is_limited
+        if may_have_own or not getattr(page, "obeys_limits", False):
+            return selects_tenants(page.get_queryset(self.request))
+        return selects_tenants(self._queryset(Run)) or selects_tenants(self._queryset(Partition))
 
     def may_view(self, model: type[Model]) -> bool:
         """Return whether the site has pages of `model` that the user may view."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import nullcontext, suppress
 from dataclasses import replace
-from functools import partial
+from functools import partial, wraps
 from typing import Any, ClassVar, Final, TypeVar
 
 from django import forms
@@ -18,12 +18,13 @@ from django.contrib.contenttypes.models import ContentType
 from django.core.exceptions import PermissionDenied
 from django.db import connections, transaction
 from django.db.models import Model, QuerySet
-from django.http import Http404, HttpRequest, HttpResponse, QueryDict
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseForbidden, QueryDict
 from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
 from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
+from django.views.decorators.cache import never_cache
 from django.views.decorators.http import require_http_methods
 
 from tenantfair import runs
@@ -71,6 +72,16 @@ def require_tables() -> None:
         raise Http404("tenantfair has no tables on this database, which is not PostgreSQL.")
 
 
+@never_cache
+def _refusal(request: HttpRequest) -> HttpResponse:
+    # Not PermissionDenied, because Django's default page leaves its message out.
+    text = _(
+        "This page covers all tenants, but your account has its rights in one tenant's schema. Use the admin"
+        " of the public schema. If this schema's staff are operators, add it to %s."
+    )
+    return HttpResponseForbidden(text % 'TENANTFAIR["ADMIN_SCHEMAS"]', "text/plain; charset=utf-8")
+
+
 def selects_all(request: HttpRequest) -> bool:
     """Return whether an action was posted with Django's "select all"."""
     return bool(forms.BooleanField(required=False).to_python(request.POST.get("select_across")))
@@ -95,10 +106,29 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
     sortable_by: ClassVar[tuple[str, ...]] = ()
     # The parameters that a list's URL may carry. Other lookups are refused, such as those into payloads.
     list_parameters: ClassVar[frozenset[str]] = frozenset()
+    # Whether the page hides what the pages of runs and tenants hide. If not, it needs a limit of its own.
+    obeys_limits: ClassVar[bool] = True
     search_help_for_names = gettext_lazy("A tenant's name works too.")
 
     class Media:
         css: ClassVar = {"all": STYLE_SHEETS}
+
+    @property
+    def urls(self) -> list[Any]:
+        """The URL patterns, each of which refuses a user to whom the page is not open."""
+        return [self._guarded(url) if isinstance(url, URLPattern) else url for url in super().urls]
+
+    def _guarded(self, pattern: URLPattern) -> URLPattern:
+        @wraps(pattern.callback)
+        def view(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
+            if self.admin_site.has_permission(request) and not self._is_open(request):
+                return _refusal(request)
+            return pattern.callback(request, *args, **kwargs)
+
+        return URLPattern(pattern.pattern, view, pattern.default_args, pattern.name)
+
+    def _is_open(self, request: HttpRequest) -> bool:
+        return Access(self.admin_site, request).is_open(self)
 
     def get_queryset(self, request: HttpRequest) -> QuerySet[M]:
         require_tables()
@@ -140,12 +170,24 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
 
     def has_module_permission(self, request: HttpRequest) -> bool:
         is_hidden = self.model is Partition and not has_tenants()
-        return _has_tables() and not is_hidden and super().has_module_permission(request)
+        return (
+            _has_tables()
+            and not is_hidden
+            and super().has_module_permission(request)
+            and self._is_open(request)
+        )
 
     def has_view_permission(self, request: HttpRequest, obj: M | None = None) -> bool:
         """Return whether the user may view. Unlike in Django, the change permission is not enough."""
         view = f"{self.opts.app_label}.{get_permission_codename('view', self.opts)}"
-        return super().has_view_permission(request, obj) and bool(request.user.has_perm(view))
+        return (
+            super().has_view_permission(request, obj)
+            and request.user.has_perm(view)
+            and self._is_open(request)
+        )
+
+    def has_change_permission(self, request: HttpRequest, obj: M | None = None) -> bool:
+        return super().has_change_permission(request, obj) and self._is_open(request)
 
     def has_delete_permission(self, request: HttpRequest, obj: M | None = None) -> bool:
         return False

@@ -60,6 +60,7 @@ UNLISTED: Final = (*PAYLOAD, "errors", "worker_ids", "last_progress", "claim_tok
 class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
     """Runs to read, with actions under `cancel_run` and `retry_run`, and payloads under `view_payload`."""
 
+    obeys_limits = False
     list_display = (
         *("short_id", "state_since", "scope", "short_task", "last_error", "failed_attempts"),
         *("arguments", "short_queue"),

@@ -81,6 +81,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     """
 
     is_keyed_by_tenant = True
+    obeys_limits = False
     list_display = ("scope", "running", "backlog", "oldest_wait", "cause", "cap", "scheduling")
     list_display_links = ("scope",)
     list_filter = (LoadFilter, CapFilter)
@@ -100,7 +101,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     # Permissions
 
     def has_override_permission(self, request: HttpRequest) -> bool:
-        return bool(request.user.has_perm("tenantfair.override_cap"))
+        return request.user.has_perm("tenantfair.override_cap") and self._is_open(request)
 
     def has_add_permission(self, request: HttpRequest) -> bool:
         return self.has_override_permission(request)

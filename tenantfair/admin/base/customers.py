@@ -1,0 +1,93 @@
+"""Tells a customer's staff from operators in a project on django-tenants.
+
+The runs of all customers share one table, but each customer's schema may have its own users and superusers.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from django.apps import apps
+from django.contrib.auth import get_user_model
+from django.contrib.auth.models import Permission, PermissionsMixin
+from django.db import connections, router
+from django.db.models import Model, QuerySet
+from django.db.models.expressions import Col
+from django.db.models.sql.where import AND, WhereNode
+from django.http import HttpRequest
+
+from tenantfair.conf import get_settings
+from tenantfair.db import Database
+from tenantfair.db.tenant_schemas import has_schemas, in_public_schema, public_schema, tenant_connection
+from tenantfair.models import Run
+
+# The fields by which a project can tell whose row it is.
+_IDENTIFYING: Final = frozenset(
+    {"scope_key", "tenant_id", "tenant", "parent", "id", "run_id", "batch_id", "args", "kwargs"}
+)
+
+
+def is_customer(request: HttpRequest) -> bool:
+    """Return whether the user's rights come from one customer's schema."""
+    connection, settings = tenant_connection(), get_settings()
+    if connection is None or connection.schema_name in (public_schema(), *(settings.admin_schemas or ())):
+        return False
+    known = vars(request)
+    if "_tenantfair_is_customer" not in known:
+        schema = connection.schema_name
+        has_own_runs = all(_schema_of(Run, alias) == schema for alias in settings.aliases)
+        known["_tenantfair_is_customer"] = not has_own_runs and _has_rights_from(schema, request.user)
+    return bool(known["_tenantfair_is_customer"])
+
+
+def _has_rights_from(schema: str, user: Any) -> bool:
+    users = get_user_model()
+    if not user.is_authenticated or _schema_of(users) == schema:
+        return True
+    stores = [Permission, *(model for model in apps.get_models() if issubclass(model, PermissionsMixin))]
+    local = [model for model in stores if _schema_of(model) == schema]
+    if not local:
+        return False
+    # The user is shared, but groups or flags are not, as with django-tenant-users.
+    granted = _permissions(user)
+    with in_public_schema():
+        if not all(map(_schema_of, local)):
+            return True
+        # Read again, because a user object caches its permissions.
+        shared: Any = users._base_manager.filter(pk=user.pk).first()
+        return shared is None or not granted <= _permissions(shared)
+
+
+def _permissions(user: Any) -> set[str]:
+    """Return the user's permissions of this app. They may have no rows, which a superuser does not need."""
+    codenames: list[str] = []
+    for model in apps.get_app_config("tenantfair").get_models():
+        codenames += (f"{action}_{model._meta.model_name}" for action in model._meta.default_permissions)
+        codenames += (codename for codename, _name in model._meta.permissions)
+    return {codename for codename in codenames if user.has_perm(f"tenantfair.{codename}")}
+
+
+def _schema_of(model: type[Model], alias: str | None = None) -> str | None:
+    """Return the schema in which a django-tenants connection finds the model's table."""
+    connection = connections[alias or router.db_for_read(model)]
+    if not has_schemas(connection):
+        return None
+    table = connection.ops.quote_name(model._meta.db_table)
+    schema: str | None = Database(connection.alias).value("schema_of_table", {"table": table})
+    return schema
+
+
+def selects_tenants(queryset: QuerySet[Any]) -> bool:
+    """Return whether a queryset selects rows by their owner, and not only by their state or task."""
+    return _selects(queryset.query.where, queryset.model)
+
+
+def _selects(condition: Any, model: type[Model]) -> bool:
+    if isinstance(condition, WhereNode):
+        parts = [_selects(child, model) for child in condition.children]
+        return not condition.negated and any(parts) and (condition.connector == AND or all(parts))
+    while hasattr(condition, "lhs"):  # a lookup or a transform
+        condition = condition.lhs
+    if isinstance(condition, Col) and issubclass(model, condition.target.model):
+        return condition.target.name in _IDENTIFYING
+    return True  # a join, a subquery, raw SQL or `none()`

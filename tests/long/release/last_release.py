@@ -1,9 +1,11 @@
 """Runs the last release's own tests against today's package. Arguments go to pytest.
 
-A test may fail only if `excused.toml` gives the reason, and none may be skipped for want of a program.
+A test may fail only if `excused.toml` gives the reason and the error. An excused test must not pass,
+and none may be skipped for want of a program.
 """
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -18,35 +20,26 @@ from tests.support.skips import is_expected
 EXCUSED = Path(__file__).with_name("excused.toml")
 REASONS = ("reads internals", "reads wording", "expected a wrong result")
 # Private names that have changed since. The tests are rewritten, or whole files could not be imported.
-RENAMED = {
-    "tenantfair.worker.process.supervisor": "tenantfair.worker.supervision.supervisor",
-    "tenantfair.worker.process": "tenantfair.worker.system",
-    "worker.loop.session_state": "execution.sessions.wrapper",
-    "execution import pools": "execution.sessions import pools",
-    "execution.turns": "execution.sessions.turns",
-    "execution import idle_sessions": "execution.sessions import store as idle_sessions",
-    "execution import connections as": "execution.sessions import reuse as",
-    "execution.connections import cancel_queries": "execution.sessions.queries import cancel_queries",
-    "execution.connections.OpenTransactions": "execution.sessions.transactions.OpenTransactions",
-    'monkeypatch.setattr("tenantfair.execution.connections._unresettable", set())': "pass",
-    "execution.connections.": "execution.sessions.reuse.",
-    'idle_sessions, "LIFETIME': 'idle_sessions.reuse, "LIFETIME',
-    "runs.log_facts import report_poisoned": "execution.poisoned import report_poisoned",
-    "v_batch_scopes": "v_must_lock",
-    "TENANTFAIR_LAUNCHER=": "TENANTFAIR_PROCESS=task:",
-    "TENANTFAIR_SUPERVISOR=": "TENANTFAIR_PROCESS=",
-    '"TENANTFAIR_LAUNCHER" in os.environ': '"task" in os.environ.get("TENANTFAIR_PROCESS", "")',
-    '"tenantfair_admission"': '"tenantfair_admission_since"',
-    '"tenantfair_admitted"': '"tenantfair_admitted_since"',
-}
+RENAMED = {}
+# These compare the release's own manual and layout with the code. Its manual's examples do run.
+LEFT_OUT = (
+    "tests/conventions/test_import_direction.py",
+    "tests/docs/test_architecture.py",
+    "tests/docs/test_pages.py",
+    "tests/docs/test_signatures.py",
+)
 
 
 def excused(text):
-    """Return the ids of the tests that may fail. An id without parameters stands for all its cases."""
+    """Return the pattern of the expected error for each test that may fail."""
     sections = tomllib.loads(text)
     if unknown := sections.keys() - REASONS:
         raise ValueError(f"{unknown.pop()!r} excuses no test; the reasons are: {', '.join(REASONS)}")
-    return {test for section in sections.values() for test in section}
+    excuses = {test: excuse for section in sections.values() for test, excuse in section.items()}
+    for test, excuse in excuses.items():
+        if not isinstance(excuse, dict) or not excuse.get("why") or re.search(excuse.get("error", ""), ""):
+            raise ValueError(f"the excuse of {test} needs `why`, and the text of its `error`")
+    return {test: excuse["error"] for test, excuse in excuses.items()}
 
 
 def check_out(folder):
@@ -66,17 +59,24 @@ def check_out(folder):
 
 def judge(report, allowed):
     """Return the tests of a JUnit report by verdict."""
-    verdicts = {"passed": [], "excused": [], "skipped": [], "failed": []}
+    verdicts = {"passed": [], "excused": [], "skipped": [], "failed": [], "needlessly excused": []}
     for case in ET.parse(report).iter("testcase"):
         test = f"{case.get('classname')}::{case.get('name')}".removeprefix("tests.")
-        if case.find("failure") is not None or case.find("error") is not None:
-            verdict = "excused" if allowed & {test, test.partition("[")[0]} else "failed"
+        expected = allowed.get(test) or allowed.get(test.partition("[")[0])
+        if errors := [*case.iter("failure"), *case.iter("error")]:
+            is_excused = expected and all(re.search(expected, _message(error)) for error in errors)
+            verdict = "excused" if is_excused else "failed"
         elif (skip := case.find("skipped")) is not None:
             verdict = "skipped" if is_expected(skip.text) else "failed"
         else:
-            verdict = "passed"
+            verdict = "needlessly excused" if expected else "passed"
         verdicts[verdict].append(test)
     return verdicts
+
+
+def _message(error):
+    """Return an error's own lines. The rest of the report is source code, which any failure would show."""
+    return "\n".join([error.get("message"), *re.findall(r"^E +(.*)", error.text or "", re.MULTILINE)])
 
 
 def main(arguments):
@@ -85,15 +85,16 @@ def main(arguments):
         clone, report = Path(folder, "release"), Path(folder, "report.xml")
         check_out(clone)
         command = [sys.executable, "-m", "pytest", f"--junitxml={report}", *arguments]
+        command += [f"--ignore={path}" for path in LEFT_OUT]
         # A script that a test starts would otherwise find today's example project, which is installed.
         code = subprocess.call(command, cwd=clone, env=os.environ | {"PYTHONPATH": str(clone)})
         if code not in (0, 1):  # pytest has not run all tests
             return code
         verdicts = judge(report, allowed)
-    for test in verdicts["failed"]:
-        print(f"not excused: {test}")
+    wrong = [f"{name}: {test}" for name in ("failed", "needlessly excused") for test in verdicts[name]]
+    print(*wrong, sep="\n")
     print(f"Tests of {LAST_RELEASE}:", ", ".join(f"{len(tests)} {name}" for name, tests in verdicts.items()))
-    return 1 if verdicts["failed"] or not verdicts["passed"] else 0
+    return 1 if wrong or not verdicts["passed"] else 0
 
 
 if __name__ == "__main__":

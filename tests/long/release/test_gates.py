@@ -17,8 +17,8 @@ def test_good(): pass
 def test_version(): pytest.skip({EXPECTED[0]!r})
 def test_tool(): pytest.skip("needs a tool")
 def test_broken(): assert False
-@pytest.mark.parametrize("case", [1])
-def test_worded(case): assert False
+@pytest.mark.parametrize("case", ["new", "broken", "old"])
+def test_worded(case): assert case == "old"
 """
 
 
@@ -45,14 +45,23 @@ def test_only_an_unexpected_skip_fails_a_strict_run(tmp_path, text, arguments, c
 
 def test_a_test_of_the_last_release_must_pass_or_be_excused(tmp_path):
     run_pytest(tmp_path, SAMPLE, "--junitxml=report.xml")
-    allowed = last_release.excused('["reads wording"]\n"test_sample::test_worded" = "a message"')
+    allowed = last_release.excused(
+        '["reads wording"]\n"test_sample::test_worded" = { why = "a message", error = "new" }'
+    )
 
     assert last_release.judge(tmp_path / "report.xml", allowed) == {
         "passed": ["test_sample::test_good"],
-        "excused": ["test_sample::test_worded[1]"],
+        "excused": ["test_sample::test_worded[new]"],
         "skipped": ["test_sample::test_version"],
-        "failed": ["test_sample::test_tool", "test_sample::test_broken"],
+        "failed": ["test_sample::test_tool", "test_sample::test_broken", "test_sample::test_worded[broken]"],
+        "needlessly excused": ["test_sample::test_worded[old]"],
     }
+
+
+@pytest.mark.parametrize("excuse", ['"words"', '{ why = "words" }', '{ why = "words", error = ".*" }'])
+def test_an_excuse_names_its_error(excuse):
+    with pytest.raises(ValueError, match="the text of its `error`"):
+        last_release.excused(f'["reads wording"]\ntest = {excuse}')
 
 
 def test_a_change_on_purpose_is_no_excuse():

@@ -44,7 +44,7 @@ def beside_the_release(bench):
         fresh.pass_a_flood(100)
         when = _age(bench, sides, "pass_a_flood")
         young, new, old = bench.alternate(*(each.time_beside_the_flood for each in (fresh, *sides)))
-        yield ratio(f"a claim of ten beside a flood {when}", new, LAST_RELEASE, old, at_most=0.35)
+        yield ratio(f"a claim of ten beside a flood {when}", new, LAST_RELEASE, old, at_most=1.1)
         yield ratio("the same", new, "a new database", young)
 
 

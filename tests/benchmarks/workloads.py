@@ -258,8 +258,7 @@ def fleet(bench):
     clients = bench.quick_start(), bench.quick_start(released=True)
     cases = (
         (f"{workers.FLEET} idle workers", (), 4, 1 + NOISE),
-        # 0.4.0 refuses the README's reserve for a worker with one thread.
-        ("the last winner is full", ("enqueue_lasting", 1, "--reserve=0"), None, None),
+        ("the last winner is full", ("enqueue_lasting", 1), None, None),
     )
     for what, arguments, most_claims, most_wait in cases:
         sides = (partial(workers.measure_fleet, bench, client, *arguments) for client in clients)

@@ -8,8 +8,14 @@ import tarfile
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-COMMITS = {"0.1.0": "d72caf1", "0.2.0": "52d1cc7", "0.3.0": "3e8e724", "0.4.0": "568236ad"}
-LAST_MIGRATIONS = {"0.1.0": "0002", "0.2.0": "0010", "0.3.0": "0013", "0.4.0": "0015"}
+COMMITS = {
+    "0.1.0": "d72caf1",
+    "0.2.0": "52d1cc7",
+    "0.3.0": "3e8e724",
+    "0.4.0": "568236ad",
+    "0.5.0": "4f43feaf",
+}
+LAST_MIGRATIONS = {"0.1.0": "0002", "0.2.0": "0010", "0.3.0": "0013", "0.4.0": "0015", "0.5.0": "0018"}
 # The project of each in tests/install/released.
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}
 LAST_RELEASE = list(COMMITS)[-1]

@@ -21,13 +21,15 @@ from tenantfair.core import values
 from tenantfair.core.reasons import NOT_DUE, Reason
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
-from tenantfair.models import Partition, Run, WorkerStatus
+from tenantfair.models import Batch, Partition, Run, WorkerStatus
 from tenantfair.policy import get_default
 from tenantfair.policy.boot import synchronize_for_test
 from tenantfair.runs import isolating, serial_keys
 from tenantfair.runs.batches import reading as batches
 from tenantfair.runs.capacity import Capacity, read_capacity
 from tenantfair.runs.explanation import Explanation
+from tenantfair.runs.outcomes import UNSET
+from tenantfair.runs.owners import Owner, owned_by
 from tenantfair.runs.states import SLICES
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, validate_scope
 
@@ -40,7 +42,7 @@ _RUNS_READ: Final = 1000
 _LONG_RUN: Final = timedelta(minutes=1)
 
 
-def explain(run_id: UUID | str, *, using: str | None = None) -> Explanation:
+def explain(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = None) -> Explanation:
     """Return why the run does not start now. Locks nothing and writes nothing.
 
     For a batch's id it explains the member that keeps the batch open: a poisoned one, else the one that is
@@ -48,14 +50,18 @@ def explain(run_id: UUID | str, *, using: str | None = None) -> Explanation:
 
     Raises `RunNotFound`, or `InvalidRun` if `run_id` is not a UUID.
     """
-    wanted = values.run_id(run_id)
+    wanted, owned = values.run_id(run_id), owned_by(tenant_id)
 
     def explain_on(alias: str) -> Explanation:
+        rows = (Run.objects.filter(owned, run_id=wanted), Batch.objects.filter(owned, pk=wanted))
+        if owned and not any(each.using(databases.get(alias).alias).exists() for each in rows):
+            raise RunNotFound(wanted)
         with suppress(RunNotFound):
             return explain_run_at(None, wanted, databases.get(alias))
         return _explain_batch(wanted, databases.get(alias))
 
-    return databases.search(explain_on, using)
+    found = databases.search(explain_on, using)
+    return replace(found, held_by=None) if owned else found
 
 
 def explain_tenant(tenant_id: TenantKey | None, *, using: str | None = None) -> Explanation:

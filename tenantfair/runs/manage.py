@@ -13,7 +13,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from django.db import IntegrityError, OperationalError, transaction
-from django.db.models import JSONField, QuerySet, Value
+from django.db.models import JSONField, Q, QuerySet, Value
 from django.db.models.functions import Cast, Now
 
 from tenantfair import databases, frameworks
@@ -30,7 +30,8 @@ from tenantfair.exceptions import (
 from tenantfair.models import Run
 from tenantfair.runs import announcing, unique_keys
 from tenantfair.runs.batches import marking
-from tenantfair.runs.outcomes import MAX_SIGNALS
+from tenantfair.runs.outcomes import MAX_SIGNALS, UNSET
+from tenantfair.runs.owners import Owner, owned_by
 from tenantfair.runs.reading import RunView, views
 from tenantfair.runs.states import CANCEL, QUEUED, RETRY, RUN_NOW, STATE_EXPRESSION, State
 
@@ -43,12 +44,12 @@ Decision = Callable[[Run, State], Changes]
 _TRANSIT_PAUSES: Final = (0.05, 0.2)
 
 
-def cancel(run_id: UUID | str, *, using: str | None = None) -> RunView:
+def cancel(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = None) -> RunView:
     """Cancel an unfinished run. If a worker holds it, the worker loses its lease.
 
     A cancelled run is unchanged. Raises `RunNotActive` for a completed or failed one.
     """
-    return _change(run_id, using, _cancel_and_announce)
+    return _change(run_id, using, _cancel_and_announce, tenant_id)
 
 
 def cancel_unannounced(run_id: UUID, *, using: str) -> RunView:
@@ -91,7 +92,7 @@ def _cancel_and_announce(run: Run, state: State) -> Changes:
     return changes
 
 
-def interrupt(run_id: UUID | str, *, using: str | None = None) -> RunView:
+def interrupt(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = None) -> RunView:
     """Queue a claimed, scheduled or waiting run, due now. A claim is revoked.
 
     A run that is already due and unclaimed is unchanged, and keeps any slot. Raises `RunNotActive` for a
@@ -105,10 +106,10 @@ def interrupt(run_id: UUID | str, *, using: str | None = None) -> RunView:
             return QUEUED
         raise RunNotActive(run.run_id, state)
 
-    return _change(run_id, using, decide)
+    return _change(run_id, using, decide, tenant_id)
 
 
-def run_now(run_id: UUID | str, *, using: str | None = None) -> RunView:
+def run_now(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = None) -> RunView:
     """Make a scheduled run due now, and keep its counts. Raises `RunNotActive` for any other run."""
 
     def decide(run: Run, state: State) -> Changes:
@@ -116,10 +117,12 @@ def run_now(run_id: UUID | str, *, using: str | None = None) -> RunView:
             raise RunNotActive(run.run_id, state)
         return RUN_NOW.columns
 
-    return _change(run_id, using, decide)
+    return _change(run_id, using, decide, tenant_id)
 
 
-def signal(run_id: UUID | str, payload: Any, *, using: str | None = None) -> RunView:
+def signal(
+    run_id: UUID | str, payload: Any, *, tenant_id: Owner = UNSET, using: str | None = None
+) -> RunView:
     """Add `payload` to the pending signals of an unfinished run, and queue the run if it is waiting.
 
     No claim is revoked; a run that holds a pending signal does not wait. Raises `RunNotActive` for a finished
@@ -133,10 +136,10 @@ def signal(run_id: UUID | str, payload: Any, *, using: str | None = None) -> Run
         kept: dict[str, Any] = {"pending_signals": _pending([*run.pending_signals, payload], run.task_path)}
         return {**kept, **QUEUED} if run.awaits_signal and state in {"waiting", "scheduled"} else kept
 
-    return _change(run_id, using, decide)
+    return _change(run_id, using, decide, tenant_id)
 
 
-def retry(run_id: UUID | str, *, using: str | None = None) -> RunView:
+def retry(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = None) -> RunView:
     """Queue a poisoned or failed run again, due now, and reset its counts of attempts and failures.
 
     Any other unfinished run is unchanged. Raises `RunNotActive` for a completed or cancelled run,
@@ -153,7 +156,7 @@ def retry(run_id: UUID | str, *, using: str | None = None) -> RunView:
             raise BatchClosed(run.batch_id, "cancelled")
         return RETRY.columns
 
-    return _change(run_id, using, decide)
+    return _change(run_id, using, decide, tenant_id)
 
 
 def _pending(signals: Sequence[Any], task_path: str) -> Cast:
@@ -168,11 +171,11 @@ def _pending(signals: Sequence[Any], task_path: str) -> Cast:
     return Cast(Value(f"[{','.join(encoded)}]"), JSONField())
 
 
-def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
-    wanted = values.run_id(run_id)
+def _change(run_id: UUID | str, using: str | None, decide: Decision, tenant_id: Owner = UNSET) -> RunView:
+    wanted, owned = values.run_id(run_id), owned_by(tenant_id)
 
     def change(alias: str) -> RunView:
-        return _change_on(databases.get(alias), wanted, decide)
+        return _change_on(databases.get(alias), wanted, owned, decide)
 
     for pause in _TRANSIT_PAUSES:
         with suppress(databases.InTransit):
@@ -181,9 +184,9 @@ def _change(run_id: UUID | str, using: str | None, decide: Decision) -> RunView:
     return databases.search(change, using)
 
 
-def _change_on(database: Database, run_id: UUID, decide: Decision) -> RunView:
+def _change_on(database: Database, run_id: UUID, owned: Q, decide: Decision) -> RunView:
     try:
-        return database.retried(lambda: _change_once(database, run_id, decide))
+        return database.retried(lambda: _change_once(database, run_id, owned, decide))
     except OperationalError as error:
         if sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE:
             raise RunBusy(run_id) from error
@@ -198,10 +201,10 @@ def _change_on(database: Database, run_id: UUID, decide: Decision) -> RunView:
         raise UniqueKeyTaken(run_id, other) from None
 
 
-def _change_once(database: Database, run_id: UUID, decide: Decision) -> RunView:
+def _change_once(database: Database, run_id: UUID, owned: Q, decide: Decision) -> RunView:
     is_outermost = not database.in_transaction
     with transaction.atomic(using=database.alias), database.short_lock_waits(through_commit=is_outermost):
-        run = _locked(database, run_id)
+        run = _locked(database, run_id, owned)
         row = Run.objects.using(database.alias).filter(pk=run.pk)
         # A second statement, so that the clock is read after the wait for the lock.
         changes = decide(run, row.values_list(STATE_EXPRESSION, flat=True).get())
@@ -215,9 +218,11 @@ def _change_once(database: Database, run_id: UUID, decide: Decision) -> RunView:
     return changed[0]
 
 
-def _locked(database: Database, run_id: UUID) -> Run:
+def _locked(database: Database, run_id: UUID, owned: Q) -> Run:
     """Lock and return the run. Raises `InTransit` if a move has frozen it."""
-    run = Run.objects.using(database.alias).select_for_update(no_key=True).filter(run_id=run_id).first()
+    run = (
+        Run.objects.using(database.alias).select_for_update(no_key=True).filter(owned, run_id=run_id).first()
+    )
     if run is None:
         raise RunNotFound(run_id)
     if run.moving_to is not None:

@@ -13,6 +13,8 @@ from tenantfair import databases
 from tenantfair.core import values
 from tenantfair.exceptions import RunNotFound
 from tenantfair.models import Run
+from tenantfair.runs.outcomes import UNSET
+from tenantfair.runs.owners import Owner, owned_by
 from tenantfair.runs.states import STATE_EXPRESSION, State
 
 
@@ -62,12 +64,14 @@ class RunView:
 _STORED: Final = [column.name for column in fields(RunView) if column.name not in {"state", "saved_state"}]
 
 
-def get(run_id: UUID | str, *, using: str | None = None) -> RunView:
+def get(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = None) -> RunView:
     """Return the run as it is now. Raises `RunNotFound`, or `InvalidRun` if `run_id` is not a UUID."""
-    wanted = values.run_id(run_id)
+    wanted, owned = values.run_id(run_id), owned_by(tenant_id)
 
     def read(alias: str) -> RunView:
-        rows = _columns(Run.objects.using(databases.get(alias).alias).filter(run_id=wanted), "moving_to")
+        rows = _columns(
+            Run.objects.using(databases.get(alias).alias).filter(owned, run_id=wanted), "moving_to"
+        )
         if (row := rows.order_by("pk").first()) is None:
             raise RunNotFound(wanted)
         moving_to = row.pop("moving_to")

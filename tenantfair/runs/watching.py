@@ -30,8 +30,10 @@ from tenantfair.runs.batches.reading import read as read_batch
 from tenantfair.runs.capacity import read_capacity
 from tenantfair.runs.explaining import explain
 from tenantfair.runs.explanation import Explanation
+from tenantfair.runs.outcomes import UNSET
+from tenantfair.runs.owners import Owner, scope_of
 from tenantfair.runs.states import IS_CLAIMED, STATE_EXPRESSION, State
-from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, Tenantless, validate_tenant
+from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
 
 _FIRST_PAUSE: Final = 0.01
 _LONGEST_PAUSE: Final = 0.25
@@ -61,26 +63,29 @@ class Status:
 
 def status(id: UUID | str, *, tenant_id: TenantKey | Tenantless, using: str | None = None) -> Status:
     """Return the status of a tenant's run or batch. Raises `RunNotFound`, also for another tenant's id."""
-    scope_key = TENANTLESS_SCOPE if tenant_id is TENANTLESS else validate_tenant(tenant_id)
-    return databases.search(partial(_read, values.run_id(id), scope_key=scope_key), using)
+    return databases.search(partial(_read, values.run_id(id), scope_key=scope_of(tenant_id)), using)
 
 
-def wait(id: UUID | str, *, timeout: float | timedelta | str, using: str | None = None) -> Status:
+def wait(
+    id: UUID | str, *, timeout: float | timedelta | str, tenant_id: Owner = UNSET, using: str | None = None
+) -> Status:
     """Return the status of a run or a batch once it has ended. Raises `WaitTimeout` after `timeout`.
 
     Raises `WaitRefused` where the wait could keep the end from coming or from being seen: in a task, in a
     transaction that has written runs or limits, and in one at REPEATABLE READ. Raises `RunNotFound` also for
     a run that is deleted meanwhile.
     """
-    waiter = _Waiter(id, timeout, using)
+    waiter = _Waiter(id, timeout, tenant_id, using)
     while not (found := waiter.poll()).has_ended:
         time.sleep(waiter.next_pause(found))
     return found
 
 
-async def await_(id: UUID | str, *, timeout: float | timedelta | str, using: str | None = None) -> Status:
+async def await_(
+    id: UUID | str, *, timeout: float | timedelta | str, tenant_id: Owner = UNSET, using: str | None = None
+) -> Status:
     """`wait()` for coroutines. A connection that a poll opens is closed, or returned to its pool, at once."""
-    waiter = _Waiter(id, timeout, using)
+    waiter = _Waiter(id, timeout, tenant_id, using)
     while not (found := await sync_to_async(waiter.poll_and_disconnect)()).has_ended:
         await asyncio.sleep(waiter.next_pause(found))
     return found
@@ -97,8 +102,10 @@ def pauses() -> Iterator[float]:
 class _Waiter:
     """The polls of one wait, and the pauses between them."""
 
-    def __init__(self, wanted: UUID | str, timeout: float | timedelta | str, using: str | None) -> None:
-        self._id = values.run_id(wanted)
+    def __init__(
+        self, wanted: UUID | str, timeout: float | timedelta | str, tenant_id: Owner, using: str | None
+    ) -> None:
+        self._id, self._scope_key = values.run_id(wanted), scope_of(tenant_id)
         self._deadline = time.monotonic() + values.seconds(timeout, what="timeout")
         self._using = using
         self._pauses = pauses()
@@ -137,7 +144,7 @@ class _Waiter:
         return min(next(self._pauses), left)
 
     def _read(self, alias: str) -> Status:
-        found = _read(self._id, alias)
+        found = _read(self._id, alias, self._scope_key)
         if alias != self._alias and not found.has_ended:
             require_view_of_end(Database(alias))
         self._alias = alias
@@ -224,7 +231,7 @@ def _stuck(own: Lease, holders: QuerySet[Run], held_back: QuerySet[Run]) -> int:
     return 1 + sum(each in reports or states.get(each) in {"queued", "ready"} for each in awaited)
 
 
-def _read(wanted: UUID, alias: str, scope_key: str | None = None) -> Status:
+def _read(wanted: UUID, alias: str, scope_key: str | None) -> Status:
     """Return the status on one database, or raise what `databases.search()` expects."""
     database = databases.get(alias)
     found = _find_run(database, wanted) or _find_batch(database, wanted)

@@ -13,24 +13,30 @@ from tenantfair.exceptions import BatchClosed, RunBusy
 from tenantfair.models import Batch, Run
 from tenantfair.runs import bulk
 from tenantfair.runs.batches import marking
-from tenantfair.runs.batches.reading import BatchView, locate
+from tenantfair.runs.batches.reading import BatchView, locate, owned_id
 from tenantfair.runs.bulk import BulkResult
 from tenantfair.runs.expiring import HAS_EXPIRED
+from tenantfair.runs.outcomes import UNSET
+from tenantfair.runs.owners import Owner
 from tenantfair.runs.states import CANCEL, RETRY
 from tenantfair.tenants import TENANTLESS_SCOPE
 
 
-def cancel_batch(batch_id: UUID | str, *, actor: str | None = None, using: str | None = None) -> BulkResult:
+def cancel_batch(
+    batch_id: UUID | str, *, actor: str | None = None, tenant_id: Owner = UNSET, using: str | None = None
+) -> BulkResult:
     """Cancel an open batch, so that no stage and no `on_failure` run follows, and then its unfinished runs.
 
     A batch that has ended keeps its state, but its `on_failure` run is cancelled. Call it again if runs were
     `locked`. Raises `BatchNotFound`, and `RunBusy` as a move begins to hand the batch over.
     """
     with audit.acting_as_given(actor):
-        return cancel(batch_id, using)
+        return cancel(owned_id(batch_id, tenant_id, using), using)
 
 
-def retry_batch(batch_id: UUID | str, *, actor: str | None = None, using: str | None = None) -> BulkResult:
+def retry_batch(
+    batch_id: UUID | str, *, actor: str | None = None, tenant_id: Owner = UNSET, using: str | None = None
+) -> BulkResult:
     """Queue the failed and poisoned members of a batch again, so that it can still reach its next stage.
 
     Expired members are queued too, without their expiry, unless the batch allows failures. A stage or an
@@ -38,7 +44,7 @@ def retry_batch(batch_id: UUID | str, *, actor: str | None = None, using: str | 
     `BatchNotFound`, and `RunBusy` while a move hands the batch over.
     """
     with audit.acting_as_given(actor):
-        return retry(batch_id, using)
+        return retry(owned_id(batch_id, tenant_id, using), using)
 
 
 def cancel(batch_id: UUID | str, using: str | None, *, limit: int | None = None) -> BulkResult:

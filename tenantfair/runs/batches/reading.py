@@ -18,6 +18,8 @@ from tenantfair.exceptions import BatchNotFound, BatchPruned, InvalidRun
 from tenantfair.models import Batch, Run
 from tenantfair.models.batches import BATCH_STATE
 from tenantfair.quantities import shown
+from tenantfair.runs.outcomes import UNSET
+from tenantfair.runs.owners import Owner, owned_by
 from tenantfair.runs.reading import RunView, views
 from tenantfair.runs.states import STATE_EXPRESSION, State
 
@@ -58,12 +60,24 @@ def valid_id(batch_id: object) -> UUID:
     return values.run_id(batch_id, what="a batch id")
 
 
-def get_batch(batch_id: UUID | str, *, using: str | None = None) -> BatchView:
+def owned_id(batch_id: object, tenant_id: Owner, using: str | None) -> UUID:
+    """Do what `valid_id()` does. With a tenant, raise `BatchNotFound` unless that has the batch."""
+    wanted, owned = valid_id(batch_id), owned_by(tenant_id)
+
+    def find(alias: str) -> UUID:
+        if not Batch.objects.using(databases.get(alias).alias).filter(owned, pk=wanted).exists():
+            raise BatchNotFound(wanted)
+        return wanted
+
+    return databases.search(find, using) if owned else wanted
+
+
+def get_batch(batch_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = None) -> BatchView:
     """Return the batch as it is now. Raises `BatchNotFound`, or `InvalidRun` if `batch_id` is not a UUID.
 
     It counts what the caller's open transaction has done, but a stage ends only at the commit.
     """
-    wanted = valid_id(batch_id)
+    wanted = owned_id(batch_id, tenant_id, using)
     return databases.search(lambda alias: read(databases.get(alias), wanted), using)
 
 
@@ -118,7 +132,12 @@ def locate(batch_id: object, using: str | None, *, whole: bool = False) -> tuple
 
 
 def batch_runs(
-    batch_id: UUID | str, *, stage: int | None = None, state: State | None = None, using: str | None = None
+    batch_id: UUID | str,
+    *,
+    stage: int | None = None,
+    state: State | None = None,
+    tenant_id: Owner = UNSET,
+    using: str | None = None,
 ) -> Iterator[RunView]:
     """Return the members of a batch in the order of their enqueue, or those of one stage or in one state.
 
@@ -133,7 +152,7 @@ def batch_runs(
         if state not in get_args(State):
             raise InvalidRun(f"{shown(state)} is not a state; choose from {', '.join(get_args(State))}")
         condition &= Q(current=state)
-    wanted = valid_id(batch_id)
+    wanted = owned_id(batch_id, tenant_id, using)
     runs = Run.objects.alias(current=STATE_EXPRESSION).filter(condition)
     holders = _holders(wanted, using)
     statuses = ["completed", "failed"] if state is None else [state]

@@ -1,0 +1,68 @@
+"""With `tenant_id`, a function treats another tenant's run or batch as unknown."""
+
+import inspect
+
+import pytest
+from asgiref.sync import async_to_sync
+
+from tenantfair import runs
+from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
+from tenantfair.models import Batch, Run
+from tests.support.tasks import echo
+
+pytestmark = pytest.mark.django_db
+
+PARAMETERS = {
+    name: list(inspect.signature(function).parameters)
+    for name in runs.__all__
+    if inspect.isfunction(function := getattr(runs, name))
+}
+BY_ID = [name for name, parameters in PARAMETERS.items() if parameters[0] in ("id", "run_id", "batch_id")]
+
+
+@pytest.fixture(params=BY_ID)
+def name(request):
+    return request.param
+
+
+def call(name, **arguments):
+    function, row = getattr(runs, name), Run.objects.get()
+    function = async_to_sync(function) if inspect.iscoroutinefunction(function) else function
+    arguments |= {each: 1 for each in ("payload", "timeout") if each in PARAMETERS[name]}
+    return function(row.batch_id if "batch" in name else row.run_id, **arguments)
+
+
+def stored():
+    return [*Run.objects.values(), *Batch.objects.values()]
+
+
+def test_another_tenant_finds_nothing_and_none_is_no_tenant(name):
+    runs.enqueue_batch([runs.NewRun(task=echo, args=[1], run_after="1h")], tenant_id="acme")
+    before = stored()
+
+    for other in ("globex", runs.TENANTLESS):
+        with pytest.raises((RunNotFound, BatchNotFound)):
+            call(name, tenant_id=other)
+    with pytest.raises(InvalidTenant):
+        call(name, tenant_id=None)
+
+    assert stored() == before
+
+
+@pytest.mark.parametrize("owner", [42, runs.TENANTLESS])
+def test_the_owner_finds_it(name, owner):
+    runs.enqueue_batch([runs.NewRun(task=echo, args=[1])], tenant_id=owner)
+
+    if "timeout" in PARAMETERS[name]:
+        runs.cancel(Run.objects.get().run_id)
+
+    assert call(name, tenant_id=owner) is not None
+
+
+@pytest.mark.parametrize("function", [runs.cancel, runs.get, runs.explain])
+def test_another_tenant_does_not_learn_that_a_run_is_being_moved(function):
+    run_id = echo.using(tenant="acme").enqueue(1).id
+    Run.objects.update(moving_to="east", status="waiting", wake_at=None)
+
+    with pytest.raises(RunNotFound):
+        function(run_id, tenant_id="globex")

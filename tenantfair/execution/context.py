@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from copy import deepcopy
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -78,8 +79,9 @@ class Attempt:
         # The exceptions with which the task has ended.
         self.raised: list[BaseException] = []
         self.taken = 0
-        self._first_checkpoint = lease.checkpoint_seq
-        self._asks_to_yield = False
+        self._first_state = lease.state
+        # The checkpoints that have that state.
+        self._unchanged = {lease.checkpoint_seq}
         self._lease = self._committed = lease
         # The connection of the last checkpoint. It is kept because a coroutine's thread has another one.
         self._saved_on: BaseDatabaseWrapper | None = None
@@ -111,20 +113,33 @@ class Attempt:
         return self._lease
 
     @property
-    def has_new_checkpoint(self) -> bool:
-        """Whether this attempt has saved a checkpoint that was not rolled back."""
-        return self.lease.checkpoint_seq > self._first_checkpoint
+    def state(self) -> Any:
+        """The state for the task, which may change it in place."""
+        if (state := self.lease.state) is self._first_state:
+            self._first_state = deepcopy(state)
+        return state
 
     def should_yield(self) -> bool:
-        """Return whether the task should end its attempt."""
-        monitor, self._asks_to_yield = self.monitor, True
-        self._allow_time_to_yield()
+        """Return whether the task should end its attempt. A task that asks gets time to finish its step."""
+        monitor = self.monitor
+        monitor.control.grant_grace(get_settings().stop_grace)
         return monitor.control.tell_time_is_up() or monitor.draining.is_set() or monitor.lost.is_set()
 
-    def _allow_time_to_yield(self) -> None:
-        """Let a task that saves checkpoints and asks whether to yield finish its step after the limit."""
-        if self._asks_to_yield and self._lease.checkpoint_seq > self._first_checkpoint:
-            self.monitor.control.grant_grace(get_settings().stop_grace)
+    def may_end_late(self, outcome: Outcome) -> bool:
+        """Return whether `outcome` counts after the time limit, so that the attempt is no timeout."""
+        control = self.monitor.control
+        match outcome:
+            case runs.Yielded():
+                return self._has_changed(outcome.state)
+            case runs.Snoozed():  # in answer to `should_yield()`, it is a yield with a delay
+                return not control.is_overdue and (not control.was_told or self._has_changed(outcome.state))
+        return isinstance(outcome, runs.Waiting) and not control.is_overdue
+
+    def _has_changed(self, state: Any) -> bool:
+        """Return whether the next attempt would begin with another state than this one."""
+        if state is UNSET:
+            return self.lease.checkpoint_seq not in self._unchanged
+        return bool(state != self._first_state)
 
     def save(self, state: Any) -> None:
         """Store `state` and continue with the updated lease."""
@@ -136,7 +151,10 @@ class Attempt:
             metrics.increment("tenantfair_fences_lost_total", operation="checkpoint")
             raise
         self._lease = self.lease._replace(state=stored, checkpoint_seq=sequence)
-        self._allow_time_to_yield()
+        if stored == self._first_state:
+            self._unchanged.add(sequence)
+        else:
+            self._unchanged.discard(sequence)
         self._saved_on = connections[self.using]
         if self._saved_on.in_atomic_block:
             self._unsettled[sequence] = self._lease
@@ -221,7 +239,7 @@ class RunContext(AnyTaskContext):
     @property
     def state(self) -> Any:
         """The state saved last, None when none has been."""
-        return self.running.lease.state
+        return self.running.state
 
     @property
     def signals(self) -> list[Any]:

@@ -35,7 +35,6 @@ class CallControl:
         "_is_coroutine",
         "_is_interrupted",
         "_lock",
-        "_was_told",
         "_was_warned",
         "deadline",
         "delay",
@@ -51,6 +50,7 @@ class CallControl:
         "soft_error",
         "thread",
         "timeout",
+        "was_told",
     )
 
     def __init__(self) -> None:
@@ -79,7 +79,7 @@ class CallControl:
         # The error record of a final failure, once the task's thread has begun to report it.
         self.reported_failure: dict[str, str] | None = None
         # By how much the deadline lies after the time limit, and whether the task knows that this has passed.
-        self._grace, self._was_told = 0.0, False
+        self._grace, self.was_told = 0.0, False
         self._lock = threading.Lock()
         self._is_awaited = self._is_coroutine = self._is_interrupted = self._was_warned = False
         self._cancel: Callable[[], object] | None = None
@@ -113,8 +113,8 @@ class CallControl:
 
     def tell_time_is_up(self) -> bool:
         """Return whether the limit has passed. A task that then returns may have left its work half done."""
-        self._was_told = self._is_past_limit
-        return self._was_told
+        self.was_told = self._is_past_limit
+        return self.was_told
 
     @property
     def _is_past_limit(self) -> bool:
@@ -178,7 +178,7 @@ class CallControl:
                 locks.release_logging_locks()
             if self.on_deadline is not None:
                 self.on_deadline(0.0)
-        if self.is_overdue or self._was_told:
+        if self.is_overdue or self.was_told:
             raise timeout_error(self.timeout)
         if self.is_cut_off:
             # Its queries and processes were stopped, so it may have returned with its work half done.

@@ -45,7 +45,7 @@ from tenantfair.execution.sessions import task as sessions
 from tenantfair.execution.sessions import turns
 from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.execution.tracing import traced
-from tenantfair.runs import UNSET, Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Yielded
+from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry
 from tenantfair.runs.log_facts import about, end_facts, end_line
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
@@ -76,7 +76,7 @@ def execute(
     - Stored arguments that are not a list and a mapping: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
     - It raises `DoNotRetry`, or an exception that its `retry_on` does not name: `Failed`.
-    - It ends after its time limit: as if it had raised `TaskTimeout`, unless it yields with a new checkpoint.
+    - It ends after its time limit: as if it had raised `TaskTimeout`, unless it yields with a new state.
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, because a second attempt would end the same.
     - The lease is known to be lost before it begins: `Released`, without a call.
@@ -315,9 +315,7 @@ class _Execution:
             return result()
         except TaskTimeout as error:
             ended = _ended_by(error.__cause__)
-            if not (ended and isinstance(ended.outcome, Yielded)):
-                raise
-            if ended.outcome.state is UNSET and not self.attempt.has_new_checkpoint:
+            if not (ended and self.attempt.may_end_late(ended.outcome)):
                 raise
             raise AttemptEnded(ended.outcome) from error
 

@@ -41,6 +41,37 @@ def late(context, saves, end):
         context.yield_(**{"state": 1} if end == "yield with state" else {})
 
 
+@task(takes_context=True, timeout="1h", retry_limit=0)
+def polling(context, how):
+    context.should_yield()
+    use_up_time(context)
+    assert context.should_yield()
+    match how:
+        case "yield":
+            context.yield_(state={"job": 7})
+        case "snooze":
+            context.snooze(delay="0s", state={"job": 7})
+        case "there and back":
+            context.checkpoint("busy")
+    context.checkpoint({"job": 7})
+    context.state["unsaved"] = context.attempt
+    context.yield_()
+
+
+@task(takes_context=True, timeout="1h", retry_limit=0)
+def saving_when_asked(context, end):
+    pages = context.state or []
+    while len(pages) < 3:
+        if context.should_yield():
+            context.yield_(state=pages)
+        pages.append("page")
+        use_up_time(context)
+    if end == "waiting":
+        context.wait()
+    if end == "scheduled":
+        context.snooze(delay="1h")
+
+
 @task(takes_context=True, retry_limit=0)
 def reporting(context, end):
     context.progress(9, 20)
@@ -78,6 +109,21 @@ def test_any_other_late_end_is_a_timeout(saves, end):
     late.using(tenant="acme").enqueue(saves, end)
     (outcome,) = drain()
     assert outcome.error["exception_class_path"].endswith("TaskTimeout")
+
+
+@pytest.mark.parametrize("how", ["yield", "snooze", "checkpoint", "there and back"])
+def test_a_task_whose_state_stays_the_same_times_out(how):
+    run_id = polling.using(tenant="acme").enqueue(how).id
+    for _ in range(2):
+        runs.finish([execute(*claim().leases)])
+    (error,) = runs.get(run_id).errors
+    assert error["exception_class_path"].endswith("TaskTimeout")
+
+
+@pytest.mark.parametrize("end", ["completed", "waiting", "scheduled"])
+def test_a_task_that_only_asks_gets_the_grace_and_may_change_its_state_in_place(end):
+    run_id = saving_when_asked.using(tenant="acme").enqueue(end).id
+    assert (len(drain()), runs.get(run_id).state) == (3, end)
 
 
 def test_the_state_of_a_yield_is_a_checkpoint():

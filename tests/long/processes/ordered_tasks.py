@@ -29,9 +29,9 @@ def stubborn(folder):
 def export(context, pages):
     for page in range(context.state or 0, pages):
         if context.should_yield():
+            context.checkpoint(page)
             context.yield_()
         time.sleep(0.45)  # the work of one page
-        context.checkpoint(page + 1)
         context.progress(page + 1, pages)
 
 
@@ -39,7 +39,6 @@ def export(context, pages):
 async def export_async(context, pages):
     for page in range(context.state or 0, pages):
         if context.should_yield():
-            context.yield_()
+            context.yield_(state=page)
         await asyncio.sleep(0.45)  # the work of one page
-        await context.acheckpoint(page + 1)
         context.progress(page + 1, pages)

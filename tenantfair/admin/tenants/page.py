@@ -18,6 +18,7 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.columns import Columns
 from tenantfair.admin.base.counts import DEPTH
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import typed_tenant
@@ -148,7 +149,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     def get_list_display(self, request: HttpRequest) -> Any:
         columns, rows = super().get_list_display(request), names.tenant_rows()
         # At the end, because a URL names the sorted column by its position.
-        return [*columns, "row_link"] if rows and rows.is_registered else columns
+        return Columns([*columns, "row_link"]) if rows and rows.is_registered else columns
 
     def tenant_to_add(self, request: HttpRequest) -> str | None:
         return "" if request.POST.get("tenantless") else super().tenant_to_add(request) or None

@@ -24,11 +24,12 @@ from django.db.migrations.state import ProjectState
 from django.db.models import UniqueConstraint
 
 from tenantfair import databases
-from tenantfair.db import Database
+from tenantfair.db import Database, migrating
 from tenantfair.exceptions import SchemaMismatch
 from tenantfair.sql import manifest
 
 APP: Final = "tenantfair"
+_OLDEST_FOR_MIGRATIONS: Final = "0015"
 MIN_SERVER_VERSION: Final = 150_000
 INSTALL_LATER_VERSION: Final = "Install the version of tenantfair that this database was migrated with."
 
@@ -145,6 +146,23 @@ def verify(using: str | None = None) -> None:
     """Raise `SchemaMismatch`, with every problem and the remedy, unless the schema fits this version."""
     if texts := problems(using):
         raise SchemaMismatch(texts, remedy(databases.default(using).alias))
+
+
+def verify_unless_migrating(using: str) -> None:
+    """Do what `verify()` does, but let a data migration work on the schema of 0.4.0 or a later one."""
+    is_migrating = migrating.is_under_way(using) and connections[using].vendor == "postgresql"
+    pending = pending_migrations(using) if is_migrating else []
+    if not pending or min(pending)[:4] <= _OLDEST_FOR_MIGRATIONS:
+        verify(using)
+
+
+def note_migrated(using: str, **_: Any) -> None:
+    """Note the end of `migrate`. This receives `post_migrate`, which `flush` sends too."""
+    if migrating.is_under_way(using):
+        is_older = (
+            connections[using].vendor == "postgresql" and has_tables(using) and pending_migrations(using)
+        )
+        migrating.end(using, is_current=not is_older)
 
 
 def problems(using: str | None = None) -> list[str]:

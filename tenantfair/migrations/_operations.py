@@ -4,6 +4,7 @@ from typing import Any
 
 from django.contrib.postgres.operations import AddIndexConcurrently
 from django.db import router
+from django.db.migrations import AddIndex
 from django.db.migrations.operations.base import Operation
 
 _INDEX_OF_TABLE = """
@@ -20,11 +21,28 @@ def _drop_index(schema_editor: Any, table: str, name: str) -> None:
         cursor.execute(_INDEX_OF_TABLE, [table, name])
         found = cursor.fetchone()
     if found:
-        schema_editor.execute(f"DROP INDEX CONCURRENTLY {found[0]}", None)
+        how = "" if _is_in_transaction(schema_editor) else "CONCURRENTLY "
+        schema_editor.execute(f"DROP INDEX {how}{found[0]}", None)
+
+
+def _is_in_transaction(schema_editor: Any) -> bool:
+    """Return whether the caller of `migrate` has opened a transaction, in which nothing is concurrent."""
+    return not schema_editor.connection.get_autocommit()
+
+
+def _build_indexes_plainly(schema_editor: Any) -> None:
+    """Take CONCURRENTLY out of the rest of this migration, whose text is released and cannot change."""
+    execute = schema_editor.execute
+    schema_editor.execute = lambda sql, params=(): execute(
+        str(sql).replace("INDEX CONCURRENTLY", "INDEX"), params
+    )
 
 
 class DropLeftoverIndex(Operation):
-    """Drops what an interrupted build has left, before an index is built with `RunSQL`."""
+    """Drops what an interrupted build has left, before an index is built with `RunSQL`.
+
+    Inside a transaction, it also makes that build a plain one.
+    """
 
     def __init__(self, table: str, name: str) -> None:
         self.table = table
@@ -36,6 +54,8 @@ class DropLeftoverIndex(Operation):
     def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
         if router.allow_migrate(schema_editor.connection.alias, app_label):
             _drop_index(schema_editor, self.table, self.name)
+            if _is_in_transaction(schema_editor):
+                _build_indexes_plainly(schema_editor)
 
     def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
         pass
@@ -44,15 +64,15 @@ class DropLeftoverIndex(Operation):
 class ReplaceIndexConcurrently(AddIndexConcurrently):
     """Drops the index first, because an interrupted build leaves an invalid one of the same name.
 
-    Unlike Django's operation, it asks the router before it refuses a transaction: django-tenants runs every
-    app's migrations on a new tenant's schema, inside the transaction that saves the tenant.
+    Unlike Django's operation, it works inside a transaction, where it builds the index plainly.
     """
 
     def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
         model = to_state.apps.get_model(app_label, self.model_name)
         if self.allow_migrate_model(schema_editor.connection.alias, model):
             _drop_index(schema_editor, model._meta.db_table, self.index.name)
-            super().database_forwards(app_label, schema_editor, from_state, to_state)
+            operation = AddIndex if _is_in_transaction(schema_editor) else AddIndexConcurrently
+            operation.database_forwards(self, app_label, schema_editor, from_state, to_state)
 
     def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
         model = from_state.apps.get_model(app_label, self.model_name)

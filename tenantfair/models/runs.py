@@ -10,6 +10,7 @@ from django.db.models.functions import Coalesce, Left, Now
 from django.db.models.lookups import Exact
 from django.utils.translation import gettext_lazy as _
 
+from tenantfair.models.added import added
 from tenantfair.models.base import check_function
 from tenantfair.run_ids import new_run_id
 
@@ -77,9 +78,9 @@ class Run(models.Model):
     # The due time of a run that the pause of its task has set aside (decision 0052).
     paused_due_at = models.DateTimeField(null=True)
     # An unfinished run that has a serial key and does not hold it is `waiting` (decision 0053).
-    key_held_since = models.DateTimeField(_("got its key at"), null=True)
+    key_held_since = added(models.DateTimeField(_("got its key at"), null=True))
     # The end of its last wait. A signal wakes the run while this is also its due time.
-    wait_until = models.DateTimeField(null=True)
+    wait_until = added(models.DateTimeField(null=True))
     # The failures that it had when it last yielded, snoozed or waited. Any more have come in a row.
     past_failures = models.IntegerField(null=True)
     # There is no foreign key, which would lock the batch's row. A run with a stage is a counted member.
@@ -102,7 +103,7 @@ class Run(models.Model):
     poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - NULL unless poisoned
     unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
     debounce_key = models.TextField(_("debounce key"), null=True, db_collation="C")  # noqa: DJ001 - as above
-    serial_key = models.TextField(_("serial key"), null=True, db_collation="C")  # noqa: DJ001 - as above
+    serial_key = added(models.TextField(_("serial key"), null=True, db_collation="C"))
     # The W3C trace context of the enqueue; see `tenantfair.telemetry.otel`.
     trace_context = models.TextField(_("trace context"), null=True)  # noqa: DJ001 - NULL takes no space
     # Set while a move hands the run over. The target may have it already, so this copy must not change.
@@ -113,7 +114,7 @@ class Run(models.Model):
     state = models.JSONField(_("saved state"), null=True)
     result = models.JSONField(_("result"), null=True)
     # With KEEP_PROGRESS, the task's progress at its last checkpoint or outcome.
-    last_progress = models.JSONField(null=True)
+    last_progress = added(models.JSONField(null=True))
     pending_signals = models.JSONField(
         _("pending signals"), default=list, db_default=Value([], models.JSONField())
     )

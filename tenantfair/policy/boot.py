@@ -103,7 +103,7 @@ def standing(alias: str, settings: Settings) -> Standing | None:
 
 def _synchronize(alias: str, settings: Settings, digest: str | None = None) -> SyncResult:
     cap = require_default_cap(settings) if settings.engine == "tenant_fair" else None
-    schema.verify(alias)
+    schema.verify_unless_migrating(alias)
     database = Database(alias)
     stored = Policy.objects.using(alias).filter(id=1).first()
     if stored is not None and digest in (None, stored.settings_digest) and not _drift(stored, settings, cap):

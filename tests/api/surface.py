@@ -47,6 +47,7 @@ OTHER_NAMES = (
     "InvalidTask",
     "RunContext",
     "task",
+    "process_kind",
     "apps.TenantFairConfig",
     "compat.task",
     "conf.get_settings",

@@ -1,0 +1,32 @@
+"""A program of `released/programs.py` gives the same result on its own release and today."""
+
+import pytest
+
+from tests.install.sites import running_site
+from tests.support.db.domains import scratch_alias
+
+pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
+
+RESULTS = {
+    "0.4.0": {
+        "read_runs_in_a_data_migration": "cancelled",
+        "poll_past_the_time_limit": "failed",
+        "add_columns_as_tuples": True,
+    },
+    "0.5.0": {"add_columns_as_lists": True},
+}
+
+
+@pytest.mark.parametrize("release", [*RESULTS, None])
+def test_the_programs_give_their_results(tmp_path, release):
+    expected = RESULTS.get(release) or {
+        name: result for each in RESULTS.values() for name, result in each.items()
+    }
+    with (
+        scratch_alias("tf_programs") as alias,
+        running_site("programs", tmp_path / "site", release, default=alias) as call,
+    ):
+        # 0.5.0 cannot run the data migration before its own.
+        call("install", release == "0.5.0")
+
+        assert {name: call(name) for name in expected} == expected

@@ -37,9 +37,10 @@ groups:
           description: manage.py tenantfair_health names the queue.
 
       # A queue that keeps pausing itself looks healthy for a moment between two pauses.
+      # The plain gauge is for scrapes that are more than a minute apart.
       - alert: TenantfairTenantStalled
         expr: >-
-          max by (database) (max_over_time(tenantfair_problem{kind="stalled"}[1m])) > 0
+          max by (database) (max_over_time(tenantfair_problem{kind="stalled"}[1m]) or tenantfair_problem{kind="stalled"}) > 0
           unless max by (database) (tenantfair_problem{kind="no_worker"}) > 0
         for: 3m
         labels: {severity: critical}

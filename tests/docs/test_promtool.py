@@ -89,6 +89,14 @@ def test_each_incident_fires_its_alert_and_no_other(tmp_path):
     promtool("test", "rules", tmp_path / "cases.yml")
 
 
+def test_a_stall_fires_its_alert_with_a_scrape_every_two_minutes(tmp_path):
+    stall = case(found("stalled"), ["TenantfairTenantStalled"]) | {"interval": "2m"}
+    tests = {"rule_files": [str(RULES_FILE)], "evaluation_interval": "30s", "tests": [stall]}
+    (tmp_path / "cases.yml").write_text(yaml.safe_dump(tests))
+
+    promtool("test", "rules", tmp_path / "cases.yml")
+
+
 def test_the_dashboards_queries_are_valid(tmp_path):
     rules = [
         {"record": f"panel_{number}", "expr": target["expr"].replace("$__rate_interval", "5m")}

@@ -1,6 +1,9 @@
 """Where the database reads a custom setting, no session is kept unless the project has asked for that."""
 
+from types import SimpleNamespace
+
 import pytest
+from django.db import connection
 
 from tenantfair.execution.sessions import reuse
 from tests.execution.test_idle_sessions import slot  # noqa: F401
@@ -72,3 +75,23 @@ def test_a_running_worker_follows_migrations(run, monkeypatch):
 
     sql("DROP VIEW shop.own", "default")
     assert run(pid) == run(pid)
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize(("seconds", "expected"), [(0.1, [0, 10, 20, 30]), (1.5, [0, 30])])
+def test_one_task_searches_at_a_time_and_less_often_if_that_is_slow(monkeypatch, seconds, expected):
+    def search(*_):
+        searches.append(clock.now)
+        clock.now += seconds
+        if len(searches) == 1:  # another task ends before anything is known
+            assert reuse._reads_custom_settings(connection.connection, known)
+        return SimpleNamespace(get_value=lambda *_: b"f")
+
+    known, searches, clock = reuse.Target(), [], SimpleNamespace(monotonic=lambda: clock.now)
+    monkeypatch.setattr(reuse, "time", clock)
+    monkeypatch.setattr(reuse, "_send", search)
+
+    for clock.now in range(0, 35, 5):
+        assert not reuse._reads_custom_settings(connection.connection, known)
+
+    assert searches == expected

@@ -28,6 +28,8 @@ from tenantfair.sql import statement
 LIFETIME_SECONDS: Final = 60.0
 # For how long a search of a database's catalog is trusted. It is too slow to repeat for each session.
 CATALOG_SECONDS: Final = 10.0
+# A search that takes longer than this is trusted for longer, in proportion.
+_QUICK_SEARCH_SECONDS: Final = 0.5
 # A session that takes longer for its reset or its check is given up.
 _ANSWER_SECONDS: Final = 2.0
 _NEW_SESSION: Final = {"autocommit": True, "read_only": None, "deferrable": None, "row_factory": tuple_row}
@@ -63,7 +65,7 @@ class Target:
 
     is_resettable: bool = True
     reads_custom_settings: bool = True
-    searched_at: float = -math.inf
+    next_search_at: float = -math.inf
 
 
 def origin_of(session: object) -> Origin | None:
@@ -167,11 +169,15 @@ def _can_be_reset(session: psycopg.Connection[Any]) -> bool:
 
 def _reads_custom_settings(session: psycopg.Connection[Any], known: Target) -> bool:
     """Return whether the database's own objects read a custom setting. No answer counts as yes."""
-    if time.monotonic() - known.searched_at >= CATALOG_SECONDS:
+    if (began_at := time.monotonic()) >= known.next_search_at:
+        # Set first, so that other threads go by the last answer instead of searching too.
+        known.next_search_at = began_at + CATALOG_SECONDS
         answer = None
         with suppress(psycopg.Error), Deadline(lambda: session, _ANSWER_SECONDS):
             answer = _send(session, statement("reads_custom_settings").encode()).get_value(0, 0)
-        known.reads_custom_settings, known.searched_at = answer != b"f", time.monotonic()
+        known.reads_custom_settings = answer != b"f"
+        seconds = min(time.monotonic() - began_at, _ANSWER_SECONDS)
+        known.next_search_at = began_at + CATALOG_SECONDS * max(seconds / _QUICK_SEARCH_SECONDS, 1)
     return known.reads_custom_settings
 
 

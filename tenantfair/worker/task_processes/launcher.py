@@ -30,6 +30,7 @@ from tenantfair import frameworks
 from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.sessions import pools
 from tenantfair.telemetry.failures import flush_reports, skip_unread_framework_records
+from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.system.spawning import Program, inherit
 from tenantfair.worker.system.watchdog_process import wants_cpu
 from tenantfair.worker.task_processes.child import Child
@@ -41,7 +42,14 @@ from tenantfair.worker.task_processes.messages import (
     Setup,
 )
 
+log = EventLog(logging.getLogger("tenantfair.worker"))
+
 _CHECK_SECONDS: Final = 1.0
+_THREAD_END_SECONDS: Final = 1.0
+_NO_FORKS: Final = (
+    "Each run with isolated=True loads the project anew, because loading it leaves a thread, socket or file"
+    " open. If the project is safe to fork, start the worker with --preload"
+)
 
 
 class Launched(NamedTuple):
@@ -103,6 +111,8 @@ class Launcher:
             if (server := self._server) is None and self._can_fork:
                 server = self._server = self._spawn(ServeForks())
                 self._can_fork = server.wait_until_ready() is not False or self.preload
+                if not self._can_fork:
+                    log.info("fork_refused", _NO_FORKS)
             if server is not None and self._can_fork:
                 (ours, theirs), (status, its_status) = Pipe(), Pipe()
                 with theirs, its_status, _socket_of(server.connection) as requests, suppress(OSError):
@@ -173,15 +183,28 @@ def _is_safe_to_fork(own: int) -> bool:
     """Return whether this process has one thread, and no open file but its logs and the descriptor `own`."""
     if threading.active_count() > 1 or not os.path.isdir("/proc/self/fd"):
         return False
-    if len(os.listdir("/proc/self/task")) > 1:  # Python does not know those of a library such as OpenMP
-        return False
     import fcntl  # noqa: PLC0415 - Windows lacks it, and imports this module
 
     for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - {0, 1, 2, own}:
         with suppress(OSError):  # it was that of the listing
             if not fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_APPEND:
                 return False
-    return True
+    return not _keeps_native_threads()
+
+
+def _keeps_native_threads() -> bool:
+    """Return whether threads that Python does not know outlast a fork. OpenBLAS, in NumPy, ends its own."""
+    if _thread_count() > 1 and os.fork() == 0:
+        os._exit(0)
+    # A thread is still listed for a moment after it has been joined.
+    give_up_at = time.monotonic() + _THREAD_END_SECONDS
+    while _thread_count() > 1 and time.monotonic() < give_up_at:
+        time.sleep(0.01)
+    return _thread_count() > 1
+
+
+def _thread_count() -> int:
+    return len(os.listdir("/proc/self/task"))
 
 
 def _receive(connection: Connection[Any, Any], seconds: float | None) -> Any:

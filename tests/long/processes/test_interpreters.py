@@ -34,16 +34,24 @@ def exited(stage):
 
 
 @pytest.mark.parametrize(
-    ("held", "is_fork"), [("nothing", True), ("thread", False), ("native thread", False), ("socket", False)]
+    ("held", "is_fork"),
+    [
+        ("nothing", True),
+        ("thread", False),
+        ("native thread", False),
+        ("native thread until a fork", True),
+        ("socket", False),
+    ],
 )
 def test_only_a_task_that_asks_is_forked_and_only_if_the_setup_holds_nothing(
     stage, monkeypatch, held, is_fork
 ):
     monkeypatch.setenv("PROCESS_HOLDS", held)
-    stage.start_worker()
+    worker = stage.start_worker()
 
     assert not where(stage)["is_fork"]
     assert where(stage, task="where_apart")["is_fork"] is is_fork
+    assert worker.said().count("--preload") == (not is_fork)
 
 
 def test_preload_forks_whatever_the_setup_holds(stage):

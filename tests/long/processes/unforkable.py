@@ -17,6 +17,11 @@ if os.environ["PROCESS_HOLDS"] == "thread":
 elif os.environ["PROCESS_HOLDS"] == "native thread":
     libc = ctypes.CDLL(None)
     libc.pthread_create(ctypes.byref(ctypes.c_void_p()), None, libc.pause, None)
+elif os.environ["PROCESS_HOLDS"] == "native thread until a fork":  # as OpenBLAS has
+    libc, thread = ctypes.CDLL(None), ctypes.c_void_p()
+    libc.pthread_create(ctypes.byref(thread), None, libc.pause, None)
+    running = [thread]
+    os.register_at_fork(before=lambda: running and libc.pthread_cancel(running.pop()))
 elif os.environ["PROCESS_HOLDS"] == "socket":
     sockets = socket.socketpair()
 atexit.register(ledger.append, {"event": "exit", "pid": os.getpid()})

@@ -33,6 +33,8 @@ class Framework:
 
     # Whether a drain waits for its running tasks, in a project that has set no drain timeout.
     finishes_tasks: bool = False
+    # The task paths of its own runs that a commit takes back. `testing` leaves them out of what it returns.
+    provisional_tasks: Sequence[str] = ()
 
     def ready(self) -> None:
         """Connect to the framework, once Django's apps are loaded."""

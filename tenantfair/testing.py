@@ -93,18 +93,21 @@ def drain(
     # A task may enqueue for a tenant of a database that has had its turn.
     pending = list(aliases)
     while pending:
-        alias, before = pending.pop(0), len(outcomes)
+        alias, has_run = pending.pop(0), False
         database = Database(alias)
         for lease in chain.from_iterable(_batches(database, names, until)):
-            if len(outcomes) == limit:
+            is_listed = lease.task_path not in _provisional_tasks()
+            if is_listed and len(outcomes) == limit:
                 raise RuntimeError(
                     f"drain() has run {limit} attempts and is not done; {lease.task_path} is due again"
                 )
-            outcomes.append(_run(lease, database))
-            runs.finish([_backed_off(outcomes[-1])], using=alias)
+            outcome, has_run = _run(lease, database), True
+            runs.finish([_backed_off(outcome)], using=alias)
             if until is not None:
-                _count_delay_from_due_time(outcomes[-1], database)
-        if len(outcomes) > before:
+                _count_delay_from_due_time(outcome, database)
+            if is_listed:
+                outcomes.append(outcome)
+        if has_run:
             pending += [other for other in aliases if other != alias and other not in pending]
         if forwarding.forward(forwarding.pending(alias)):
             pending += [other for other in aliases if other not in pending]
@@ -234,7 +237,13 @@ def _is_same_call(task: AnyTask, run: RunView, args: Any = None, kwargs: Any = N
 
 def _read(matching: QuerySet[Run], using: str | None) -> list[RunView]:
     aliases = [databases.get(alias).alias for alias in databases.aliases(using)]
-    return [run for alias in aliases for run in views(matching.using(alias).order_by("pk"))]
+    listed = matching.exclude(task_path__in=_provisional_tasks()).order_by("pk")
+    return [run for alias in aliases for run in views(listed.using(alias))]
+
+
+def _provisional_tasks() -> list[str]:
+    """Return the tasks whose runs a test would see only because its transaction never commits."""
+    return [path for framework in frameworks.enabled().values() for path in framework.provisional_tasks]
 
 
 def _is_stored(task: AnyTask | None) -> bool:

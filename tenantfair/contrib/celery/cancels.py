@@ -26,7 +26,7 @@ from tenantfair.models import Run
 from tenantfair.runs.new import run_defaults
 from tenantfair.tenants import tenant
 
-_REMINDER: Final = f"{OWN_TASKS}announce_cancelled"
+REMINDER: Final = f"{OWN_TASKS}announce_cancelled"
 _DELAY: Final = timedelta(minutes=1)
 
 
@@ -53,18 +53,18 @@ def remind(runs: QuerySet[Run]) -> Callable[[], None] | None:
         with _unless_denied(runs.db):
             # Without a tenant, so that no pause, cancel or removal of one reaches it.
             ids, queue = list(map(str, found)), min(found.values())
-            run_id = ends.enqueue_own(_REMINDER, [ids], None, queue, using=runs.db, run_after=_DELAY)
+            run_id = ends.enqueue_own(REMINDER, [ids], None, queue, using=runs.db, run_after=_DELAY)
             return partial(_take_back, Run.objects.using(runs.db).filter(run_id=run_id, started_at=None))
     return None
 
 
 @shared_task(  # type: ignore[untyped-decorator]
-    name=_REMINDER, ignore_result=True, autoretry_for=[Exception], retry_backoff=True, max_retries=300
+    name=REMINDER, ignore_result=True, autoretry_for=[Exception], retry_backoff=True, max_retries=300
 )
 def announce_later(run_ids: list[str]) -> None:
     """Announce the runs, on whichever database they are by now."""
     cancelled = Run.objects.filter(run_id__in=run_ids, status=Run.Status.CANCELLED, moving_to=None)
-    using = run_defaults(task_named(_REMINDER)).database
+    using = run_defaults(task_named(REMINDER)).database
     databases.on_each(lambda alias: announce(cancelled.using(alias)), using)
 
 

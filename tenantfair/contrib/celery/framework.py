@@ -29,7 +29,7 @@ from tenantfair.contrib.celery import (
     pruning,
     transport,  # noqa: F401 - as the backend
 )
-from tenantfair.contrib.celery.messages import Message, latest_message
+from tenantfair.contrib.celery.messages import PREFIX, Message, latest_message
 from tenantfair.contrib.celery.tasks import adopt_later_tasks, loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import RunContext
@@ -40,6 +40,7 @@ class CeleryFramework(Framework):
     """Celery on tenantfair."""
 
     finishes_tasks = True
+    provisional_tasks = (PREFIX + cancels.REMINDER,)
 
     def ready(self) -> None:
         """Let kombu and Celery know the URL `tenantfair://`, and let beat stop safely."""

@@ -15,7 +15,7 @@ from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.execution.resolve import MOST_MISFITS
 from tenantfair.models import Run
-from tenantfair.testing import drain
+from tenantfair.testing import drain, enqueued
 from tests.contrib.celery import stored
 from tests.contrib.celery.stored import any_backend, app, calls, stored_project  # noqa: F401
 from tests.contrib.celery.test_attempts import lease
@@ -188,6 +188,17 @@ def test_an_announced_cancel_leaves_no_reminder(any_backend):  # noqa: F811
     runs.cancel(act.delay().id)
 
     assert not Run.objects.filter(task_path__endswith="announce_cancelled").exists()
+
+
+@pytest.mark.parametrize("end", ["cancel", "bulk cancel"])
+def test_a_test_that_does_not_commit_sees_no_reminder(any_backend, end):  # noqa: F811
+    signature, cancel, _ = ENDS[end]
+    with transaction.atomic():
+        cancel(result := signature.delay())
+
+        assert [str(run.run_id) for run in enqueued()] == [result.id]
+        assert drain(now="1h", limit=0) == []
+        assert calls == ["task_revoked"]
 
 
 def test_a_poisoned_task_is_pending_again_after_an_operators_retry():

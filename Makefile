@@ -128,6 +128,7 @@ $(VENV)/.stamp: pyproject.toml
 	fi; \
 	$(PY) -m pip install -qq --upgrade 'pip>=25.1'; \
 	$(PY) -m pip install -qq --editable . --group test; \
+	$(PY) -m pip install -qq --no-deps --group test-no-deps; \
 	$(PY) -c 'import django; print("Ready: Django", django.__version__)'; \
 	echo '$(CURDIR)' > $@
 

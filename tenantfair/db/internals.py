@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import Context
+from functools import partial
 from io import StringIO
 from pkgutil import resolve_name
 from typing import Any, NamedTuple
@@ -110,6 +111,22 @@ def discard_pool(connection: Any, wait_seconds: float = 0) -> None:
     # Removed first: `close_pool()` lets other threads find the closed pool until its workers have ended.
     elif (pool := pools.pop(connection.alias, None)) is not None:
         pool.close(timeout=wait_seconds)
+
+
+def limit_pool_wait(connection: Any, seconds: float) -> bool:
+    """Let this one connection object wait only `seconds` for its pool. Return False if that is impossible."""
+    if not isinstance(getattr(connection, "_connection_pools", None), dict):
+        return False
+    connection._connection_pools = {connection.alias: _PoolWithTimeout(connection.pool, seconds)}
+    return True
+
+
+class _PoolWithTimeout:
+    def __init__(self, pool: Any, seconds: float) -> None:
+        self._pool, self.getconn = pool, partial(pool.getconn, timeout=seconds)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._pool, name)
 
 
 def has_handlers(session: Any) -> bool:

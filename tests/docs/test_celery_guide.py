@@ -47,8 +47,7 @@ def outcomes(folder, settings, celery, send, models=""):
         if models:
             project.manage("makemigrations", "shop")
         for step in steps:
-            # On Django 5.2, an entry of TASKS brings the advice to add the backport's app.
-            assert set(re.findall(r"\(tenantfair\.(\w+)\)", project.manage(*step).stderr)) <= {"W004"}
+            assert "(tenantfair." not in project.manage(*step).stderr
         project.evaluate("send")
         project.manage(*worker, "--batch")
         return project.evaluate("outcomes")
@@ -138,13 +137,26 @@ def test_the_schema_of_django_tenants_is_the_tenant_and_the_task_runs_in_it(tmp_
         class Domain(DomainMixin): pass
     """
     send = """
+        import asyncio
+        from django_tenants.utils import schema_context
         from shop.models import Customer
+        from tenantfair.tenants import tenant
+
+        async def view():
+            with schema_context("globex"):
+                where.delay()
 
         def send():
             for schema in ("acme", "globex"):
                 with Customer.objects.create(schema_name=schema):
                     where.delay()
             where.delay()
+            for schema in ("acme", "public"):
+                where.apply_async(headers={"_schema_name": schema})  # as beat sends it
+            asyncio.run(view())
+            with tenant("globex"):
+                where.apply_async(headers={"_schema_name": "acme"})
     """
-    found = outcomes(tmp_path, settings, f"from {library} as Celery\n{APP}", send, models)
-    assert found == [["acme", "acme"], ["globex", "globex"], [None, "public"]]
+    *found, chosen = outcomes(tmp_path, settings, f"from {library} as Celery\n{APP}", send, models)
+    assert found == [[name, name or "public"] for name in ("acme", "globex", None, "acme", None, "globex")]
+    assert chosen[0] == "globex"

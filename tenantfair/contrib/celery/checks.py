@@ -14,7 +14,7 @@ from django.urls import get_resolver
 from kombu.common import Broadcast
 
 from tenantfair.conf import get_settings
-from tenantfair.contrib.celery import internals, lifecycle, options
+from tenantfair.contrib.celery import batches, internals, lifecycle, options
 from tenantfair.contrib.celery.messages import PREFIX
 from tenantfair.contrib.celery.publishing import is_sent_at_once
 from tenantfair.contrib.celery.tasks import loaded_app
@@ -142,7 +142,10 @@ def _unused_code(app: Celery) -> Iterator[CheckMessage]:
     for name, task in sorted(app.tasks.items()):
         if task.rate_limit and task.rate_limit != app.conf.task_default_rate_limit:
             yield _no_effect(f"The rate_limit of {name}", _USE_QUEUE_LIMITS)
-        if (task.Request, task.Strategy) != (Task.Request, Task.Strategy):
+        if batches.is_batched(task):
+            hint = "It is called with one request at a time, which can take many more queries."
+            yield _no_effect(f"The batching of {name}", hint)
+        elif (task.Request, task.Strategy) != (Task.Request, Task.Strategy):
             yield _no_effect(
                 f"The Request or Strategy of {name}", "Use the task's hooks, such as on_failure."
             )

@@ -2,34 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
-from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID, uuid5
-
-from django.db import connections
 
 from tenantfair import databases, runs
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import current, options, replacing, revoking
 from tenantfair.contrib.celery.exceptions import MessageTooLarge
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, UNLOCK, Message
+from tenantfair.contrib.celery.other_connections import on_other_connections
 from tenantfair.contrib.celery.tasks import CeleryTask, task_named
 from tenantfair.core import payloads
 from tenantfair.core.values import supports_priorities
+from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import DatabasesUnavailable, RunExists, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import backlog
 from tenantfair.runs.enqueuing import create
 from tenantfair.runs.new import Preparation, run_defaults
-from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless
-
-T = TypeVar("T")
+from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, chosen_tenant
 
 _HIGHEST_PRIORITY: Final = 100
 
@@ -84,15 +80,6 @@ def _insert_at_once(message: Message, run: runs.NewRun) -> None:
         insert(message, run)
 
 
-def on_other_connections(function: Callable[[], T]) -> T:
-    """Return `function()` from another thread, whose connections are closed afterwards."""
-    with ThreadPoolExecutor(1) as thread:
-        try:
-            return thread.submit(copy_context().run, function).result()
-        finally:
-            thread.submit(connections.close_all)
-
-
 def database_of(run: runs.NewRun) -> str:
     """Return the alias of the database on which `run` will be created."""
     return databases.for_tenant(Preparation().tenant(run.tenant_id), run_defaults(run.task).database)
@@ -140,7 +127,7 @@ def new_run(message: Message) -> runs.NewRun:
     return runs.NewRun(
         task=task,
         args=[message.stored()],
-        tenant_id=_tenant(message, _current_tenant(task)),
+        tenant_id=_tenant(message, _other_schema(message, task) or _current_tenant(task)),
         run_id=message.run_id,
         run_after=message.time("eta"),
         queue_name=message.queue,
@@ -158,6 +145,18 @@ def run_priority(message: Message) -> int:
 
 def _current_tenant(task: CeleryTask) -> TenantKey | Tenantless | None:
     return run_defaults(task).tenant()
+
+
+def _other_schema(message: Message, task: CeleryTask) -> str | None:
+    """Return the customer's schema in the header of tenant-schemas-celery, if the sender is in another."""
+    schema = message.headers.get("_schema_name")
+    if not schema or chosen_tenant() or (connection := tenant_connection()) is None:
+        return None
+    if schema in (connection.schema_name, public_schema()):
+        return None
+    from tenantfair.contrib.django_tenants import DjangoTenantsBackend  # noqa: PLC0415 - it needs the package
+
+    return schema if isinstance(task.get_backend(), DjangoTenantsBackend) else None
 
 
 def _tenant(message: Message | None, tenant: TenantKey | Tenantless | None) -> TenantKey | Tenantless:

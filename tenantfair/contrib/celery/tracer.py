@@ -19,7 +19,7 @@ from celery.app.task import Context
 from celery.exceptions import MaxRetriesExceededError, Reject
 from kombu.utils.imports import symbol_by_name
 
-from tenantfair.contrib.celery import current
+from tenantfair.contrib.celery import batches, current
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.runs import backlog
 
@@ -123,6 +123,8 @@ def receive(task: Task, request: dict[str, Any]) -> None:
 
 def call(task: Task, request: dict[str, Any]) -> Traced:
     """Call the task as a worker of Celery's does."""
+    if batches.is_batched(task):
+        request = batches.prepare(task, request)
     try:
         _, info, _, _ = _tracer(task)(request["id"], request["args"], request["kwargs"], request)
     except Reject as rejection:  # from a hook

@@ -37,6 +37,7 @@ from tenantfair.worker.system.commands import (
     given_folder,
     is_debugged,
     is_own_command_line,
+    passes_on_temporary_path,
 )
 from tenantfair.worker.system.exit import exit_into, exit_now
 from tenantfair.worker.system.spawning import Program, receive_role
@@ -273,7 +274,7 @@ def _supervise(options: dict[str, Any], *, repeat_command_line: bool) -> None:
         log.info("supervisor_started", "Supervising %d worker processes", options["processes"])
     if repeat_command_line and not is_debugged():
         with exit_codes():
-            exit_into(supervisor.prepare_replacement())
+            exit_into(supervisor.prepare_replacement(), cleans_up=not passes_on_temporary_path())
     if (code := supervisor.run()) != EXIT_DRAINED:
         raise CommandError(f"A worker process ended with exit code {code}.", returncode=code)
 

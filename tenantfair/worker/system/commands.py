@@ -6,14 +6,21 @@ Paths are resolved once, so that all processes run one release even after a symb
 from __future__ import annotations
 
 import os
+import re
 import sys
+import tempfile
+import time
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+from typing import Final
 
+from tenantfair import process_table
 from tenantfair.worker.system.spawning import Program
 
 _resolved = cache(os.path.realpath)
+# How long ago the command is taken to have started, where the system does not tell.
+_LOADING_SECONDS: Final = 60.0
 
 
 def is_own_command_line() -> bool:
@@ -55,12 +62,7 @@ def given_folder() -> str | None:
 
 def given_environment() -> dict[str, str]:
     """Return the environment in which this process was started. Only Linux remembers it."""
-    environment = dict(os.environ)
-    with suppress(OSError):
-        entries = os.fsdecode(Path("/proc/self/environ").read_bytes()).removesuffix("\0").split("\0")
-        # setproctitle overwrites this memory with its padding.
-        if all("=" in entry[1:] for entry in entries):
-            environment = dict(entry.split("=", 1) for entry in reversed(entries))
+    environment = _original_environment() or dict(os.environ)
     paths = environment["PYTHONPATH"].split(os.pathsep) if environment.get("PYTHONPATH") else []
     # Releases of `opentelemetry-instrument` before mid-2026 take their hook off PYTHONPATH once it has run.
     hook = os.path.dirname(getattr(sys.modules.get("sitecustomize"), "__file__", None) or "")
@@ -72,11 +74,46 @@ def given_environment() -> dict[str, str]:
     return environment
 
 
+def passes_on_temporary_path() -> bool:
+    """Return whether `given_environment()` names a temporary file or folder that this process has made.
+
+    The project's clean-up would delete it, and settings that find their variable set make no other.
+    """
+    if _original_environment():
+        return False
+    try:
+        pattern = re.escape(tempfile.gettempdir()) + r"/[\w.-]+"
+    except OSError:  # no folder is writable
+        return False
+    for path in re.findall(pattern, " ".join(os.environ.values())):
+        with suppress(OSError):
+            status = os.stat(path)
+            # `tempfile` gives nobody else any access.
+            if not status.st_mode & 0o077 and time.time() - status.st_ctime <= _seconds_since_start():
+                return True
+    return False
+
+
 def without_project(module: str) -> Program:
     """Return the program that calls `main()` of our `module`, and loads no start-up hook."""
     paths = map(_resolved, [*sys.path, str(Path(__file__).parents[3])])
     command = [_in_resolved_folder(sys.executable), "-SPc", f"from {module} import main; main()"]
     return Program(command, os.environ | {"PYTHONPATH": os.pathsep.join(paths)})
+
+
+def _original_environment() -> dict[str, str] | None:
+    with suppress(OSError):
+        entries = os.fsdecode(Path("/proc/self/environ").read_bytes()).removesuffix("\0").split("\0")
+        # setproctitle overwrites this memory with its padding.
+        if all("=" in entry[1:] for entry in entries):
+            return dict(entry.split("=", 1) for entry in reversed(entries))
+    return None
+
+
+def _seconds_since_start() -> float:
+    if sys.platform == "linux" and (own := process_table.read(os.getpid())):
+        return time.clock_gettime(time.CLOCK_BOOTTIME) - own.started / os.sysconf("SC_CLK_TCK")
+    return _LOADING_SECONDS
 
 
 def _script() -> str:

@@ -22,7 +22,6 @@ from typing import Final, NoReturn
 from tenantfair.execution import leftovers
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
-from tenantfair.worker.system.exit_codes import EXIT_FORCED
 from tenantfair.worker.system.signals import on_next_stop
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
@@ -87,10 +86,11 @@ def limit_exit(code: int, deadline: float) -> None:
         exiting.set()
 
 
-def exit_into(replace: Callable[[], NoReturn]) -> NoReturn:
+def exit_into(replace: Callable[[], NoReturn], *, cleans_up: bool = True) -> NoReturn:
     """Leave the program through its `finally` blocks and `atexit` hooks, and then call `replace`.
 
     It does not wait for threads, because one that the project's setup has started may never end.
+    Without `cleans_up`, it only flushes the output first.
     """
 
     def finish(*_: object) -> NoReturn:
@@ -104,12 +104,14 @@ def exit_into(replace: Callable[[], NoReturn]) -> NoReturn:
         run_exit_hooks(joins_threads=False)
         finish()
 
+    if not cleans_up:
+        finish()
     signal.signal(signal.SIGALRM, finish)
     signal.alarm(_CLEAN_UP_SECONDS)
     if not _call_before_joining(clean_up):
         clean_up()
-    # The code shows only if the project prevents the replacement, as with `os._exit()`.
-    raise SystemExit(EXIT_FORCED)
+    # A `manage.py` may report any other code as a failure.
+    raise SystemExit(0)
 
 
 def _call_before_joining(function: Callable[[], None]) -> bool:

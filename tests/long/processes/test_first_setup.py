@@ -77,6 +77,43 @@ def test_a_lock_and_a_subprocess_of_the_first_setup_are_gone_before_the_worker_s
     assert ((stage.folder / "lock").exists(), len(stage.ledger.events("after"))) == (False, 1)
 
 
+@pytest.mark.parametrize(
+    ("title", "value", "exits"),
+    [
+        ("", "scratch.name", 1),
+        ("shop", "scratch.name", 0),
+        ("shop", "f'sqlite:///{scratch.name}/db'", 0),
+        ("shop", "os.path.abspath('older')", 1),
+    ],
+)
+def test_the_first_setup_exits_with_0_unless_the_worker_inherits_its_folder(
+    stage, start, title, value, exits
+):
+    (stage.folder / "older").mkdir(0o700)
+    stage.enqueue("quick")
+    script = f"""
+        import tempfile
+        tempfile.tempdir = os.getcwd()
+        if {title!r}:
+            import setproctitle
+            setproctitle.setproctitle({title!r})
+        if "SCRATCH" not in os.environ:
+            scratch = tempfile.TemporaryDirectory()
+            os.environ["SCRATCH"] = {value}
+        os.listdir(os.environ["SCRATCH"].removeprefix("sqlite:///").removesuffix("/db"))
+        try:
+            main()
+        except SystemExit as error:
+            note("exit", code=error.code)
+            raise
+    """
+
+    worker = start(script, "--batch")
+
+    assert (worker.exit_code(), stage.statuses()) == (0, {"completed": 1}), worker.said()
+    assert [line["code"] for line in stage.ledger.events("exit")] == [0] * exits
+
+
 @pytest.mark.parametrize("line", ["threading.Thread(target=hang).start()", "atexit.register(hang)"])
 def test_a_thread_or_a_hook_that_never_ends_does_not_prevent_the_start(stage, start, line):
     start(f"hang = threading.Event().wait\n{line}\nmain()")

@@ -12,6 +12,9 @@ RESULTS = {
         "read_runs_in_a_data_migration": "cancelled",
         "poll_past_the_time_limit": "failed",
         "add_columns_as_tuples": True,
+        "cancel_a_celery_task_in_a_test": {"runs": 1, "outcomes": 0},
+        "use_a_temporary_folder_with_setproctitle": "completed",
+        "report_the_workers_failures": 0,
     },
     "0.5.0": {"add_columns_as_lists": True},
 }

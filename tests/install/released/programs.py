@@ -1,20 +1,26 @@
 """Programs that rely on details of a release. Each returns what its project would notice."""
 
+import os
+import subprocess
+import sys
 import time
 
 import base_settings
 import serving
 
+serving.LATER_SETTINGS["CELERY"] = {"APP": "programs.celery"}
 serving.configure(__name__, INSTALLED_APPS=[*base_settings.INSTALLED_APPS, "shop"])
 
 # ruff: noqa: E402
+from celery import Celery
 from django.contrib import admin
 from django.contrib.auth.models import User
 from django.core.management import call_command
+from django.db import transaction
 from django.test import Client
 from django.urls import path
 
-from tenantfair import claim, policy, runs, task
+from tenantfair import claim, policy, runs, task, testing
 from tenantfair.admin import RunAdminMixin
 from tenantfair.execution import execute
 from tenantfair.models import Run
@@ -90,3 +96,41 @@ def add_columns_as_tuples():
 
 def add_columns_as_lists():
     return _shows_priority(WithLists)
+
+
+celery = Celery("shop", broker="tenantfair://", backend="cache+memory://")
+
+
+@celery.task
+def export():
+    pass
+
+
+@transaction.atomic  # as in a TestCase
+def cancel_a_celery_task_in_a_test():
+    before = len(testing.enqueued())
+    runs.cancel(export.delay().id)
+    seen = {"runs": len(testing.enqueued()) - before, "outcomes": len(testing.drain(now="1h"))}
+    transaction.set_rollback(True)
+    return seen
+
+
+@task(retry_limit=0)
+def list_scratch():
+    return os.listdir(os.environ["SITE_SCRATCH"])
+
+
+def _work(title):
+    command = [sys.executable, "manage_programs.py", "tenantfair_worker", "--batch", "--concurrency=1"]
+    environment = os.environ | {"SITE_TITLE": title, "TMPDIR": os.getcwd()}
+    return subprocess.check_output(command, env=environment, stdin=subprocess.DEVNULL, text=True)
+
+
+def use_a_temporary_folder_with_setproctitle():
+    run_id = list_scratch.using(tenant="scratch").enqueue().id
+    _work("shop")
+    return runs.get(run_id).state
+
+
+def report_the_workers_failures():
+    return _work("").count("the command has failed")

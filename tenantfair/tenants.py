@@ -8,7 +8,7 @@ An integer or a UUID stands for its usual text. `None` is the tenantless scope, 
 from __future__ import annotations
 
 import unicodedata
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import Enum
@@ -55,7 +55,7 @@ _SPACE_CHARACTERS: Final = "".join(
     map(chr, (0x20, 0xA0, 0x1680, *range(0x2000, 0x200B), 0x2028, 0x2029, 0x202F, 0x205F, 0x3000))
 )
 
-_current: ContextVar[str | None] = ContextVar("tenantfair_tenant", default=None)
+_current: ContextVar[str | Callable[[], str | None] | None] = ContextVar("tenantfair_tenant", default=None)
 _of_run: ContextVar[str | None] = ContextVar("tenantfair_run_tenant", default=None)
 
 
@@ -121,7 +121,14 @@ def validate_scope(tenant_id: object) -> str:
 @contextmanager
 def tenant(tenant_id: TenantKey) -> Iterator[None]:
     """Make `tenant_id` current for enqueues inside the block, in this thread or async task."""
-    token = _current.set(validate_tenant(tenant_id))
+    with tenant_from(validate_tenant(tenant_id)):
+        yield
+
+
+@contextmanager
+def tenant_from(source: str | Callable[[], str | None] | None) -> Iterator[None]:
+    """Do what `tenant()` does with a valid id, or with a function that is asked for one at each use."""
+    token = _current.set(source)
     try:
         yield
     finally:
@@ -130,12 +137,13 @@ def tenant(tenant_id: TenantKey) -> Iterator[None]:
 
 def current_tenant() -> str | None:
     """Return the tenant made current by `tenant()`, else that of the running task, else None."""
-    return _current.get() or _of_run.get() or None
+    return chosen_tenant() or _of_run.get() or None
 
 
 def chosen_tenant() -> str | None:
     """Return the tenant made current by `tenant()`, leaving aside that of the running task."""
-    return _current.get()
+    source = _current.get()
+    return source() if callable(source) else source
 
 
 def run_scope() -> str | None:
@@ -145,7 +153,7 @@ def run_scope() -> str | None:
 
 def is_tenantless_task() -> bool:
     """Return whether the caller is a task whose run has no tenant, and which has made none current."""
-    return _of_run.get() == TENANTLESS_SCOPE and _current.get() is None
+    return _of_run.get() == TENANTLESS_SCOPE and chosen_tenant() is None
 
 
 def set_run_tenant(tenant_id: str | None) -> None:

@@ -1,0 +1,124 @@
+"""A view enqueues for the user whom it sees, also if it authenticates that user itself."""
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.contrib.auth import logout
+from django.contrib.auth.models import User
+from django.http import JsonResponse
+from django.test import AsyncClient, Client
+from django.urls import path
+from ninja import NinjaAPI
+from ninja.security import HttpBearer
+from rest_framework.authentication import SessionAuthentication, TokenAuthentication
+from rest_framework.decorators import api_view, authentication_classes
+
+from tenantfair import InvalidTask
+from tenantfair.models import Run
+from tenantfair.tenants import current_tenant, tenant
+from tests.support.tasks import echo
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+asked = []
+
+
+def account_of(request):
+    asked.append(current_tenant())
+    if isinstance(key := getattr(request, "auth", None), dict):
+        return key["account"]
+    return User.objects.get(pk=request.user.pk).last_name or None if request.user.is_authenticated else None
+
+
+class Token(TokenAuthentication):
+    keyword = "Bearer"
+
+    def authenticate_credentials(self, key):
+        return User.objects.get(username=key), key
+
+
+class Bearer(HttpBearer):
+    def authenticate(self, request, token):
+        return User.objects.get(username=token)
+
+
+class AsyncBearer(HttpBearer):
+    async def authenticate(self, request, token):
+        return await User.objects.aget(username=token)
+
+
+def enqueue(request):
+    echo.enqueue()
+    with tenant("chosen"):
+        assert current_tenant() == "chosen"
+    return JsonResponse({"tenant": current_tenant()})
+
+
+async def enqueue_async(request):
+    await echo.aenqueue()
+    return {"tenant": current_tenant()}
+
+
+async def read_first(request):
+    return {"tenant": current_tenant(), "id": (await echo.aenqueue()).id}
+
+
+def sign_out(request):
+    logout(request)
+    return enqueue(request)
+
+
+api = NinjaAPI()
+api.get("/sync", auth=Bearer())(enqueue)
+api.get("/key", auth=lambda request: {"account": "acme"})(enqueue)
+api.get("/async", auth=AsyncBearer())(enqueue_async)
+api.get("/read-first", auth=AsyncBearer())(read_first)
+urlpatterns = [
+    path("rest", api_view()(authentication_classes([Token, SessionAuthentication])(enqueue))),
+    path("ninja/", api.urls),
+    path("sign-out", sign_out),
+]
+
+
+@pytest.fixture(params=[Client, AsyncClient])
+def get(request, settings):
+    settings.ROOT_URLCONF = __name__
+    settings.MIDDLEWARE = [*settings.MIDDLEWARE, "tenantfair.middleware.TenantMiddleware"]
+    settings.TENANTFAIR = settings.TENANTFAIR | {"TENANT_FROM_REQUEST": f"{__name__}.account_of"}
+    for name, account in {"owner": "acme", "support": "globex", "lone": "", "odd": " x"}.items():
+        User.objects.create(username=name, last_name=account)
+    asked.clear()
+
+    def get(url, token=None, session=None):
+        client = request.param()
+        if session:
+            client.force_login(User.objects.get(username=session))
+        send = client.get if request.param is Client else async_to_sync(client.get)
+        return send(url, headers={"Authorization": f"Bearer {token}"} if token else {})
+
+    return get
+
+
+@pytest.mark.parametrize("session", [None, "support"])
+@pytest.mark.parametrize("url", ["/rest", "/ninja/sync", "/ninja/key", "/ninja/async", "/ninja/read-first"])
+def test_the_token_decides(get, url, session):
+    assert get(url, "owner", session).json()["tenant"] == Run.objects.get().tenant_id == "acme"
+
+
+@pytest.mark.parametrize(
+    ("url", "token", "calls"), [("/rest", None, 1), ("/rest", "owner", 2), ("/sign-out", None, 1)]
+)
+def test_the_function_is_asked_once_for_each_user(get, url, token, calls):
+    assert get(url, token, "owner").json() == {"tenant": "acme"}
+    assert asked == [None] * calls
+
+
+def test_a_user_without_a_tenant_does_not_get_that_of_the_session(get):
+    with pytest.raises(InvalidTask):
+        get("/rest", "lone", "support")
+
+
+@pytest.mark.parametrize("url", ["/rest", "/ninja/async"])
+@pytest.mark.parametrize(("token", "session"), [("odd", None), ("owner", "odd")])
+def test_an_invalid_id_is_a_bad_request(get, url, token, session):
+    assert get(url, token, session).status_code == 400
+    assert not Run.objects.exists()

@@ -65,17 +65,15 @@ if django.VERSION >= (6, 1):
 else:
     EMAIL_BACKEND = MAIL_BACKEND
 
-# All that tenantfair needs: its backend, and a cap on each customer's runs. The rest is optional.
+# All that tenantfair needs: its backend, and DEFAULTS. The rest is optional.
 TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}
-_share = env("SHARE", default="slots")
 TENANTFAIR = {
+    "DEFAULTS": "0.6",
+    # The demo varies these two.
     "DEFAULT_MAX_ACTIVE_RUNS": env.int("MAX_ACTIVE_RUNS", default=16),
-    "SHARE": _share,
+    "SHARE": env("SHARE", default="slots"),
     # The admin shows each customer's name. The tenant id is its slug.
     "TENANT_MODEL": "statements.Customer.slug",
-    # A quiet customer starts at once beside ten busy ones.
-    "CONCURRENCY": 20,
-    "RESERVE": 10 if _share == "slots" else 0,
     "PERIODIC": {
         "remind": {
             "task": "example_project.statements.reminders.remind",

@@ -22,6 +22,7 @@ from django.core.exceptions import FieldDoesNotExist
 from django.db import DEFAULT_DB_ALIAS
 from django.db.models import Field, Model
 
+from tenantfair import defaults
 from tenantfair.exceptions import ConfigurationError, InvalidOption
 from tenantfair.quantities import (
     HOUR,
@@ -41,6 +42,8 @@ MOST_PAYLOAD_BYTES = 64 * 1024 * 1024
 # The remedy for whatever the FIFO engine refuses.
 LEAVE_FIFO: Final = f'set {SETTING}["TENANT_MODE"] = "single", whose ENGINE is "tenant_fair"'
 _LONGEST_RETENTION = 36_525 * 86_400
+# The keys whose default is "auto", which is their field's default with one exception each.
+_AUTOMATIC: Final = frozenset({"KEEP_CONNECTIONS", "DRAIN_TIMEOUT", "MAX_PAYLOAD_BYTES"})
 
 TenantMode = Literal["required", "single", "none"]
 # The FIFO engine is stored and reported as "legacy". The setting takes "fifo" too.
@@ -92,7 +95,7 @@ class Settings:
     tenant_model: str | None = None
     admin_schemas: tuple[str, ...] | None = None
     share: Share = "starts"
-    reserve: int | None = None
+    reserve: int | Literal["auto"] | None = None
     default_rate: str | None = None
     default_burst: int | None = None
     default_max_backlog: int | None = None
@@ -103,6 +106,8 @@ class Settings:
     retention: dict[str, float] = field(default_factory=dict, hash=False)
     # By name, the options of each enabled framework, which validates them itself. See `frameworks.py`.
     frameworks: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
+    # The keys whose value is "auto".
+    automatic: frozenset[str] = _AUTOMATIC
 
     @property
     def has_tenants(self) -> bool:
@@ -161,8 +166,8 @@ def require_default_cap(settings: Settings) -> int:
     if settings.default_max_active_runs is None:
         raise ConfigurationError(
             f"no default cap is configured. Add to settings: {SETTING} ="
-            ' {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"},'
-            ' or {"TENANT_MODE": "single"} in a project without tenants'
+            ' {"DEFAULTS": "0.6"}, or set DEFAULT_MAX_ACTIVE_RUNS.'
+            ' A project without tenants also needs "TENANT_MODE": "single"'
         )
     return settings.default_max_active_runs
 
@@ -239,31 +244,38 @@ def installed_frameworks() -> dict[str, EntryPoint]:
 
 def early_hooks() -> list[EntryPoint]:
     """Return the functions that the enabled frameworks want called before any app is ready."""
-    if not set(getattr(django_settings, SETTING, {})) - _RULES.keys():
+    if not (others := set(getattr(django_settings, SETTING, {})) - {*_KEYS}):
         return []
-    return [hook for hook in entry_points(group="tenantfair.frameworks.early") if is_set(hook.name.upper())]
+    return [hook for hook in entry_points(group="tenantfair.frameworks.early") if hook.name.upper() in others]
 
 
 def _framework_keys(raw: Mapping[Any, Any]) -> list[str]:
     """Return the keys of the frameworks. Entry points are slow to read, so only an unknown key does so."""
-    return [name.upper() for name in installed_frameworks()] if raw.keys() - _RULES.keys() else []
+    return [name.upper() for name in installed_frameworks()] if raw.keys() - _KEYS else []
 
 
-def is_set(key: str) -> bool:
-    """Return whether the project gives `key` a value, even if that is the default."""
-    return key in getattr(django_settings, SETTING, {})
+def _with_defaults(raw: dict[str, Any]) -> dict[str, Any]:
+    """Return the settings with the values that their DEFAULTS selects for the missing keys."""
+    if (version := raw.get("DEFAULTS")) is None:
+        return raw
+    if not isinstance(version, str) or version not in defaults.BY_VERSION:
+        raise _refused("DEFAULTS", " or ".join(f'"{each}"' for each in defaults.BY_VERSION), version)
+    left_out = () if raw.get("TENANT_MODE", "required") == "required" else defaults.FOR_TENANTS
+    return {key: value for key, value in defaults.BY_VERSION[version].items() if key not in left_out} | raw
 
 
 def _validated(raw: object) -> Settings:
     if not isinstance(raw, dict):
         raise ConfigurationError(f"{SETTING} must be a dictionary, not {shown(raw)}")
     frameworks = _framework_keys(raw)
-    if unknown := unknown_keys(raw, [*_RULES, *frameworks]):
+    if unknown := unknown_keys(raw, [*_KEYS, *frameworks]):
         raise ConfigurationError(f"{SETTING}: {unknown}")
+    raw = _with_defaults(raw)
+    automatic = frozenset(key for key in _AUTOMATIC if raw.get(key, "auto") == "auto")
     values = {
         key.lower(): rule(key, raw[key])
         for key, rule in _RULES.items()
-        if key in raw and not (raw[key] is None and key in _OPTIONAL)
+        if key in raw and key not in automatic and not (raw[key] is None and key in _OPTIONAL)
     }
     values["frameworks"] = {
         key.lower(): _options(key, raw[key]) for key in frameworks if raw.get(key) is not None
@@ -275,7 +287,7 @@ def _validated(raw: object) -> Settings:
         values.setdefault("default_max_active_runs", MAX_CAP)
     if (aliases := values.get("databases")) and DEFAULT_DB_ALIAS not in aliases:
         values.setdefault("database", aliases[0])
-    settings = Settings(**values)
+    settings = Settings(automatic=automatic, **values)
     _check_combination(settings)
     return settings
 
@@ -333,6 +345,12 @@ def _seconds(low: float, high: float, key: str, value: object) -> float:
         return read_seconds(value, low, high)
     except ValueError as error:
         raise ConfigurationError(f"{SETTING}[{key!r}] {error}") from None
+
+
+def _reserve(key: str, value: object) -> object:
+    if value != "auto" and not is_integer(value, 0, 999):
+        raise _refused(key, 'an integer in 0..999, or "auto"', value, "convert a number with int()")
+    return value
 
 
 def _lease(key: str, value: object) -> int:
@@ -476,7 +494,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "QUEUE_CAPS": _queue_caps,
     "QUEUE_LIMITS": _queue_limits,
     "CONCURRENCY": partial(_integer, 1, 1000),
-    "RESERVE": partial(_integer, 0, 999),
+    "RESERVE": _reserve,
     "LEASE_SECONDS": _lease,
     "MAX_ATTEMPTS": partial(_integer, 1, 32_767),
     "RETRY_LIMIT": partial(_integer, 0, 32_767),
@@ -509,5 +527,6 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "PERIODIC": _periodic,
     "RETENTION": _retention,
 }
+_KEYS: Final = ("DEFAULTS", *_RULES)
 # The keys for which None means "not set": those whose default is None or empty.
 _OPTIONAL: Final = {key for key in _RULES if getattr(Settings(), key.lower()) in (None, {})}

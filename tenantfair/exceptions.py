@@ -238,8 +238,8 @@ class NotInitialized(TenantFairError):
 
     def __init__(self) -> None:
         super().__init__(
-            "the policy is not initialised: set TENANTFAIR['DEFAULT_MAX_ACTIVE_RUNS'] and start a worker or"
-            " call policy.synchronize(), or run `manage.py tenantfair_caps default N`"
+            "the policy is not initialised: set TENANTFAIR['DEFAULTS'] or DEFAULT_MAX_ACTIVE_RUNS, and start"
+            " a worker or call policy.synchronize(), or run `manage.py tenantfair_caps default N`"
         )
 
 

@@ -209,3 +209,9 @@ def test_a_single_tenant_gets_the_fair_engine_and_no_cap_unless_one_is_named() -
 
 def test_the_fifo_engine_has_two_names() -> None:
     assert reading(TENANT_MODE="single", ENGINE="fifo") == reading(TENANT_MODE="single", ENGINE="legacy")
+
+
+@pytest.mark.parametrize("key", ["KEEP_CONNECTIONS", "DRAIN_TIMEOUT", "MAX_PAYLOAD_BYTES"])
+def test_stating_auto_changes_nothing_and_stating_a_value_ends_it(key):
+    assert reading(**{key: "auto"}) == reading()
+    assert reading().automatic - reading(**{key: getattr(reading(), key.lower())}).automatic == {key}

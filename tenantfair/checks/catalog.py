@@ -24,7 +24,7 @@ CHECKS: Final = {
         Check(
             "tenantfair.E002",
             "No default cap is configured, so no worker would start.",
-            "Set DEFAULT_MAX_ACTIVE_RUNS to the number of runs that one tenant may have active at a time.",
+            'Set "DEFAULTS": "0.6", or DEFAULT_MAX_ACTIVE_RUNS to the most active runs of one tenant.',
         ),
         Check(
             "tenantfair.E003",

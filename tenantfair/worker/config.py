@@ -19,6 +19,7 @@ logger = logging.getLogger("tenantfair.worker")
 _MOST_AHEAD: Final = 80
 # With fewer threads, a default reserve would leave a third of the worker idle, or more.
 _FEWEST_FOR_RESERVE: Final = 4
+_MOST_AUTOMATIC_RESERVE: Final = 10
 
 
 def worker_log(worker_id: str) -> EventLog:
@@ -45,7 +46,7 @@ class WorkerConfig:
     metrics_address: tuple[str, int] | None
     on_event: Callable[..., None] | None = None
     queues: tuple[str, ...] | None = None
-    # None stands for the default: see `reserve_under()`.
+    # None stands for the default or for "auto": see `reserve_under()`.
     reserve: int | None = None
     max_rss: int | None = None
     event_loop: bool = False
@@ -95,9 +96,12 @@ class WorkerConfig:
             return 0
         if self.reserve is not None:
             return self.reserve
-        if not self.settings.has_tenants or self.concurrency < _FEWEST_FOR_RESERVE:
+        if not self.settings.has_tenants:
             return 0
-        return max(self.concurrency // 10, 1)
+        # An idle thread costs nothing, but a process pool is sized by the machine's cores and memory.
+        if self.settings.reserve == "auto" and self.pool == "threads":
+            return min(self.concurrency // 2, _MOST_AUTOMATIC_RESERVE)
+        return 0 if self.concurrency < _FEWEST_FOR_RESERVE else max(self.concurrency // 10, 1)
 
     def naming_database(self, alias: str | None = None) -> AbstractContextManager[None]:
         """Return a context in which this thread's log records name `alias`, by default `using`."""

@@ -53,7 +53,7 @@ def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
         )
     # A reserve that was too large before stays so, and `check_reserve()` refuses it.
     if (reserve := config.reserve) and reserve < config.concurrency:
-        reserve = min(reserve, threads - 1)
+        reserve = min(max(reserve * threads // config.concurrency, 1), threads - 1)
     return replace(config, concurrency=threads, reserve=reserve)
 
 
@@ -121,6 +121,12 @@ def check_reserve(config: WorkerConfig) -> None:
     if config.reserve >= config.concurrency:
         raise ConfigurationError(
             f"{name} {config.reserve} must be below the concurrency, which is {config.concurrency}"
+        )
+    if 2 * config.reserve > config.concurrency:
+        _warn(
+            config,
+            f"the reserve is {config.reserve} of {config.concurrency} threads, so a lone tenant gets only"
+            f' {config.concurrency - config.reserve}. Lower it, or set TENANTFAIR["RESERVE"] = "auto"',
         )
 
 

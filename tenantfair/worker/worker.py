@@ -18,7 +18,7 @@ from django.db import connections
 
 from tenantfair import databases, frameworks, metrics
 from tenantfair.claim.claiming import validate_queues, validate_reserve
-from tenantfair.conf import Pool, get_settings, is_set
+from tenantfair.conf import Pool, get_settings
 from tenantfair.core import values
 from tenantfair.core.task_options import Seconds
 from tenantfair.db import Database
@@ -106,14 +106,9 @@ class Worker:
         names = validate_queues(queues)
         given = [using] if isinstance(using, str) else list(using or ())
         aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or settings.aliases
-        if reserve is None and settings.has_tenants:
+        if reserve is None and settings.has_tenants and isinstance(settings.reserve, int):
             reserve = settings.reserve
-            if (
-                is_set("CONCURRENCY")
-                and concurrency
-                and reserve
-                and concurrency <= reserve < settings.concurrency
-            ):
+            if concurrency and concurrency <= reserve < settings.concurrency:
                 # The setting was chosen for a larger worker.
                 reserve = reserve * concurrency // settings.concurrency or None
         config = WorkerConfig(
@@ -145,7 +140,7 @@ class Worker:
             reloads=reloads,
         )
         self.config = preflight.limit_to_pools(config)
-        self._has_drain_timeout = drain_timeout is not None or is_set("DRAIN_TIMEOUT")
+        self._has_drain_timeout = drain_timeout is not None or "DRAIN_TIMEOUT" not in settings.automatic
         # Set once `run()` has ended.
         self.finished = threading.Event()
         # For the command: when a drain has to end by `time.monotonic()`, and what is told how many seconds

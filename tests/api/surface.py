@@ -235,12 +235,16 @@ def _default(value: Any) -> Any:
 
 
 def _settings() -> Iterator[tuple]:
-    from tenantfair import conf
+    from tenantfair import conf, defaults
     from tenantfair.conf import get_settings
 
+    for version, values in defaults.BY_VERSION.items():
+        yield f"DEFAULTS {version}", "value", [repr(dict(values))]
     for field in dataclasses.fields(get_settings()):
         if field.name == "frameworks":
             yield from ((name.upper(), "exists", ()) for name in conf.installed_frameworks())
+            continue
+        if field.name == "automatic":
             continue
         yield field.name.upper(), "exists", ()
         if field.default is not dataclasses.MISSING:

@@ -6,12 +6,13 @@ from functools import partial
 from statistics import median, quantiles
 from typing import NamedTuple
 
+from tenantfair.defaults import BY_VERSION
 from tests.benchmarks import chart
 from tests.benchmarks.harness import README_SETTINGS, ROOT
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.workers import read_log, running_worker
 
-THREADS = README_SETTINGS["CONCURRENCY"]
+THREADS = BY_VERSION[README_SETTINGS["DEFAULTS"]]["CONCURRENCY"]
 FLOODS = (1, 3, 8)
 # The floods divide these runs of about a second among them.
 LONG_RUNS = 96

@@ -29,7 +29,15 @@ SERVER_OPTIONS = {
     # It would work for one side during the other side's round.
     "autovacuum": "off",
 }
-README_SETTINGS = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots", "CONCURRENCY": 20, "RESERVE": 10}
+README_SETTINGS = {"DEFAULTS": "0.6"}
+# Those of the last release's README.
+RELEASED_SETTINGS = {
+    "DEFAULT_MAX_ACTIVE_RUNS": 100,
+    "SHARE": "slots",
+    "CONCURRENCY": 20,
+    "RESERVE": 10,
+    "KEEP_PROGRESS": True,
+}
 
 
 class NotRun(Exception):
@@ -155,7 +163,10 @@ class WorkloadEnvironment:
 
     def quick_start(self, *, released=False):
         """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair."""
-        variables = {"BENCH_SETTINGS": json.dumps(README_SETTINGS), "BENCH_DEFAULTS": "1"}
+        variables = {
+            "BENCH_SETTINGS": json.dumps(RELEASED_SETTINGS if released else README_SETTINGS),
+            "BENCH_DEFAULTS": "1",
+        }
         return self._client(sys.executable, "ours", self._released() if released else ROOT, **variables)
 
     def _released(self):

@@ -139,6 +139,7 @@ def test_the_settings_table_lists_every_key_with_its_default() -> None:
     rows = table(REFERENCE / "settings.md", "Keys")
     shown = {key: row[1].strip("`") for row in rows for key in code(row[0])}
     defaults = {key: getattr(conf.Settings(), key.lower()) for key in SETTINGS}
+    defaults |= {"DEFAULTS": None} | dict.fromkeys(conf.Settings().automatic, "auto")
     expected = {
         key: f'"{value}"' if isinstance(value, str) else repr(value) for key, value in defaults.items()
     }

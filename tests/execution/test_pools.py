@@ -126,12 +126,12 @@ def test_a_stated_size_that_is_too_small_limits_the_tasks_at_once(pooled, pool, 
     assert f"{alias!r} holds at most 2 connections" in warning.getMessage()
 
 
-def test_a_lower_concurrency_lowers_the_reserve_to_leave_a_thread_to_lend(pooled):
+def test_a_lower_concurrency_lowers_the_reserve_in_proportion(pooled):
     pooled({"min_size": 3})
 
     config = Worker(concurrency=10, reserve=4).config
 
-    assert (config.concurrency, config.reserve) == (3, 2)
+    assert (config.concurrency, config.reserve) == (3, 1)
 
 
 def test_a_small_pool_of_another_alias_does_not_hold_back_tasks_that_never_use_it(pooled):

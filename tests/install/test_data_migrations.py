@@ -113,7 +113,7 @@ def test_the_public_functions_work_on_the_schema_of_a_release(
         call_command("migrate", database=alias, verbosity=0)
 
         (outcome,) = drain(using=alias)
-        with django_assert_num_queries(1, connections[alias]):
+        with django_assert_num_queries(1, connection=connections[alias]):
             assert runs.get(outcome.lease.run_id, using=alias).args == ["kept"]
 
 

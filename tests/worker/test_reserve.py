@@ -1,5 +1,6 @@
-"""With the README's settings, one tenant's long runs leave a thread for the others."""
+"""With shared slots, one tenant's long runs leave a thread for the others."""
 
+from dataclasses import replace
 from datetime import timedelta
 from uuid import uuid4
 
@@ -12,19 +13,19 @@ from tenantfair.claim import claim_due
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
-from tenantfair.worker import Worker
+from tenantfair.worker import Worker, preflight
 from tests.support import tasks
 from tests.support.worker_parts import GATES, DispatcherRig, run_until_idle, running, until, worker_context
 from tests.worker import worker_tasks
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-README = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"}
+SLOTS = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"}
 
 
 @pytest.fixture(autouse=True)
-def readme_settings(settings):
-    settings.TENANTFAIR = README
+def shared_slots(settings):
+    settings.TENANTFAIR = SLOTS
 
 
 def enqueue(tenant, count=1, task=tasks.echo, **options):
@@ -50,14 +51,14 @@ def enqueue(tenant, count=1, task=tasks.echo, **options):
     ],
 )
 def test_the_reserve_is_the_option_or_the_setting_or_a_tenth(settings, changes, options, kept):
-    settings.TENANTFAIR = README | changes
+    settings.TENANTFAIR = SLOTS | changes
 
     assert Worker(**options).config.reserve_under(get_settings().share) == kept
 
 
 @pytest.mark.parametrize("value", [-1, True, "1", 0.1, 1000])
 def test_the_setting_is_a_number_of_threads(settings, value):
-    settings.TENANTFAIR = README | {"RESERVE": value}
+    settings.TENANTFAIR = SLOTS | {"RESERVE": value}
 
     with pytest.raises(ConfigurationError, match=r"RESERVE.* must be an integer"):
         get_settings()
@@ -67,7 +68,7 @@ def test_the_setting_is_a_number_of_threads(settings, value):
     ("changes", "remedy"), [({"SHARE": "starts"}, '"slots"'), ({"CONCURRENCY": 2}, "below the concurrency")]
 )
 def test_a_setting_that_cannot_work_ends_the_start(settings, changes, remedy):
-    settings.TENANTFAIR = README | {"RESERVE": 2} | changes
+    settings.TENANTFAIR = SLOTS | {"RESERVE": 2} | changes
 
     with pytest.raises(CommandError, match=f"RESERVE.*{remedy}"):
         call_command("tenantfair_worker", "--batch", verbosity=0)
@@ -142,13 +143,13 @@ def test_a_batch_drains_a_tenant_that_borrows_on_another_worker():
 
 @pytest.mark.parametrize(("own", "newer", "kept"), [("starts", "slots", [0, 1]), ("slots", "starts", [1, 0])])
 def test_the_reserve_follows_the_share_in_force(settings, own, newer, kept):
-    settings.TENANTFAIR = README | {"SHARE": own}
+    settings.TENANTFAIR = SLOTS | {"SHARE": own}
     state = worker_context(threads=10).state
     state.limits.write(may_go_back=True)
     state.watch()
     before = state.threads.kept
 
-    settings.TENANTFAIR = README | {"SHARE": newer}
+    settings.TENANTFAIR = SLOTS | {"SHARE": newer}
     policy.synchronize()
     state.watch()
 
@@ -157,6 +158,28 @@ def test_the_reserve_follows_the_share_in_force(settings, own, newer, kept):
 
 @pytest.mark.parametrize(("concurrency", "kept"), [(None, 10), (40, 10), (10, 5), (3, 1), (1, 0)])
 def test_a_worker_too_small_for_the_setting_reserves_the_same_fraction(settings, concurrency, kept):
-    settings.TENANTFAIR = README | {"CONCURRENCY": 20, "RESERVE": 10}
+    settings.TENANTFAIR = SLOTS | {"CONCURRENCY": 20, "RESERVE": 10}
 
     assert Worker(concurrency=concurrency).config.reserve_under("slots") == kept
+
+
+@pytest.mark.parametrize(
+    ("pool", "kept"), [("threads", [0, 1, 5, 5, 10, 10]), ("processes", [0, 0, 1, 1, 2, 20])]
+)
+def test_with_an_automatic_reserve_more_threads_never_give_a_lone_tenant_fewer(settings, pool, kept):
+    settings.TENANTFAIR = {"DEFAULTS": "0.6"}
+    config = Worker(pool=pool).config
+    reserves = {
+        threads: replace(config, concurrency=threads).reserve_under("slots") for threads in range(1, 1001)
+    }
+
+    lent = [threads - reserve for threads, reserve in reserves.items()]
+    assert lent == sorted(lent)
+    assert [reserves[threads] for threads in (1, 2, 10, 11, 20, 200)] == kept
+
+
+@pytest.mark.parametrize(("concurrency", "warns"), [(11, True), (20, False)])
+def test_a_reserve_of_over_half_the_threads_logs_a_warning(caplog, concurrency, warns):
+    preflight.check_reserve(Worker(concurrency=concurrency, reserve=10).config)
+
+    assert ("a lone tenant gets only" in caplog.text) is warns

@@ -7,7 +7,6 @@ from inspect import unwrap
 from typing import Any, Final, TypeAlias
 
 from celery import Celery
-from django.conf import settings
 from django.utils.module_loading import import_string
 
 from tenantfair import conf
@@ -61,7 +60,7 @@ def is_tenant_first() -> bool:
 
 def size_limit() -> int:
     """Return how many bytes a task's arguments, its headers or its result may have, as Celery writes them."""
-    is_set = "MAX_PAYLOAD_BYTES" in getattr(settings, conf.SETTING, {})
+    is_set = "MAX_PAYLOAD_BYTES" not in conf.get_settings().automatic
     return conf.get_settings().max_payload_bytes if is_set else _DEFAULT_SIZE_LIMIT
 
 

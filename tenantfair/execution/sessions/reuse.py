@@ -19,7 +19,7 @@ from psycopg.pq import ExecStatus
 from psycopg.pq.abc import PGresult
 from psycopg.rows import tuple_row
 
-from tenantfair.conf import is_set
+from tenantfair.conf import get_settings
 from tenantfair.db import internals
 from tenantfair.db.deadlines import Deadline
 from tenantfair.sql import statement
@@ -109,8 +109,9 @@ def reset_for_next_task(connection: Any, origin: Origin, targets: dict[str, Targ
         return False
     if not is_reset or deadline.expired:
         return False
+    is_asked_for = origin.is_lasting or "KEEP_CONNECTIONS" not in get_settings().automatic
     # No reset makes a custom setting NULL again.
-    return origin.is_lasting or is_set("KEEP_CONNECTIONS") or not _reads_custom_settings(session, known)
+    return is_asked_for or not _reads_custom_settings(session, known)
 
 
 def prepare_for_pool(connection: Any) -> None:

@@ -66,6 +66,7 @@ WARNING_KINDS: Final[tuple[Kind, ...]] = _CONTAINABLE + get_args(WarningKind)
 
 # The thresholds that are durations. The others are integers.
 DURATIONS: Final = ("max_stall", "max_standstill", "max_wait", "max_run_time", "max_batch_age")
+_STALL_LIMITS: Final = ("max_stall", "max_run_time")
 
 # Failures are judged over this many minutes.
 RECENT_MINUTES: Final = 5
@@ -127,7 +128,7 @@ class Thresholds:
 
     def is_strict(self, kind: Kind) -> bool:
         """Return whether the caller has named `kind`, or has changed its threshold."""
-        if kind == "stalled" and self._has_own_limits:
+        if kind == "stalled" and any(map(self._is_given, _STALL_LIMITS)):
             return True
         name = THRESHOLD_OF.get(kind)
         return kind in self.strict or (
@@ -136,12 +137,12 @@ class Thresholds:
 
     @property
     def fails_on_standstill(self) -> bool:
-        """Whether `max_standstill` gives a problem. Its default does not overrule the caller's own limits."""
-        return self._is_given("max_standstill") or not self._has_own_limits
+        """Whether `max_standstill` gives a problem. Its default does not overrule a limit that was raised."""
+        return self._is_given("max_standstill") or not any(map(self._is_raised, _STALL_LIMITS))
 
-    @property
-    def _has_own_limits(self) -> bool:
-        return self._is_given("max_stall") or self._is_given("max_run_time")
+    def _is_raised(self, duration: str) -> bool:
+        value = getattr(self, duration)
+        return value is None or bool(value > getattr(Thresholds(), duration))
 
     def _is_given(self, duration: str) -> bool:
         # By identity, so that a value counts as given even if it equals the default.

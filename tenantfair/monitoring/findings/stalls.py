@@ -6,7 +6,7 @@ so it is judged by whether those runs move: a warning after `max_stall`, a probl
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import timedelta
 from typing import Final
@@ -40,11 +40,10 @@ def every(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     most = _limit(thresholds.max_stall)
     movement = Movements(figures).of
     waits = [wait for wait in figures.waits() if wait.wait > min(most, _limit(thresholds.max_standstill))]
-    unstarted = [wait for wait in waits if wait.stalled_for > most]
-    in_line = sum(movement(wait.queue).since_start < most for wait in unstarted)
-    for wait in unstarted:
-        if wait.cause != "workers_full" and not _awaits_turn(movement(wait.queue), in_line, most):
-            yield _unstarted(wait, most, figures)
+    # A shorter limit makes the line longer, and that must not excuse a wait which the default reports.
+    limits = {most, max(most, _limit(Thresholds().max_stall))}
+    passed_over = {wait for limit in limits for wait in _passed_over(waits, movement, limit)}
+    yield from (_unstarted(wait, most, figures) for wait in waits if wait in passed_over)
 
     held = [wait for wait in waits if wait.cause in {"workers_full", "at_cap"}]
     are_several = len({wait.scope_key for wait in held}) > 1
@@ -62,6 +61,17 @@ def every(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 def _limit(threshold: timedelta | None) -> timedelta:
     return NEVER if threshold is None else threshold
+
+
+def _passed_over(
+    waits: list[Wait], movement: Callable[[str | None], Movement], most: timedelta
+) -> Iterator[Wait]:
+    """Yield the waits that have had no start for `most`, although a thread is free."""
+    unstarted = [wait for wait in waits if wait.stalled_for > most]
+    in_line = sum(movement(wait.queue).since_start < most for wait in unstarted)
+    for wait in unstarted:
+        if wait.cause != "workers_full" and not _awaits_turn(movement(wait.queue), in_line, most):
+            yield wait
 
 
 def _awaits_turn(movement: Movement, in_line: int, most: timedelta) -> bool:

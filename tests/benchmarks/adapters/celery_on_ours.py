@@ -19,7 +19,7 @@ setup_django(
     "tenantfair",
     "tenantfair.backend.TenantFairBackend",
     TENANTFAIR={
-        "DEFAULT_MAX_ACTIVE_RUNS": 100,
+        "DEFAULTS": "0.6",
         "CELERY": {"APP": f"{celery.__name__}.app", "TENANT": f"{__name__}.tenant_of"},
     },
 )

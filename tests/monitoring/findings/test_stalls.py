@@ -1,7 +1,6 @@
 """Waits behind busy workers are judged by whether the runs move. A probe's own limits keep their meaning."""
 
 from contextlib import nullcontext
-from datetime import timedelta
 from io import StringIO
 
 import pytest
@@ -112,7 +111,10 @@ def test_a_stop_of_several_tenants_at_their_caps_is_a_stall(waiting, minutes, ex
         (["--max-stall=off"], "e", 40, False),
         ([], "ab", 6, True),
         (["--only=stalled"], "ab", 6, True),
-        (["--max-stall=60s"], "ab", 6, False),
+        (["--max-stall=60s"], "ab", 6, True),
+        (["--max-stall=30s"], "ab", 6, True),
+        (["--max-run-time=10m"], "ab", 6, True),
+        (["--max-stall=10m"], "ab", 6, False),
         (["--max-stall=60s"], "ab", 40, True),
         (["--max-run-time=2h"], "ab", 40, False),
         (["--max-standstill=10m"], "ab", 6, False),
@@ -121,7 +123,7 @@ def test_a_stop_of_several_tenants_at_their_caps_is_a_stall(waiting, minutes, ex
         (["--max-stall=off", "--max-standstill=5m"], "ab", 6, True),
     ],
 )
-def test_a_probe_with_its_own_limits_fails_when_it_did_before(flags, waiting, minutes, fails):
+def test_only_a_raised_limit_makes_a_probe_more_lenient(flags, waiting, minutes, fails):
     stop(minutes, waiting=waiting)
 
     with pytest.raises(CommandError, match=r"^unhealthy: stalled$") if fails else nullcontext():
@@ -208,7 +210,7 @@ class TestAQueueThatPausesItself:
         self.refuse(first_start=1)
         add_runs("globex", queue_name="llm", wake_at=ago(600))
 
-        assert (colour(), colour(max_stall=timedelta(minutes=1))) == ("red", "amber")
+        assert (colour(), colour(max_stall="1m"), colour(max_stall="1h")) == ("red", "red", "amber")
 
     @pytest.mark.parametrize(
         ("completed", "expected"),

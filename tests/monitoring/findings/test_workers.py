@@ -172,7 +172,13 @@ def test_starts_on_other_workers_do_not_hide_a_stall_or_its_cause():
 
 @pytest.mark.parametrize(
     ("tenants", "minutes", "expected"),
-    [("abcd", 10, []), ("abcd", 40, ["stalled"]), ("aaaa", 40, []), ([None] * 4, 40, ["stalled"])],
+    [
+        ("abcd", 3, []),
+        ("abcd", 10, ["stalled"]),
+        ("abcd", 40, ["stalled"]),
+        ("aaaa", 40, []),
+        ([None] * 4, 40, ["stalled"]),
+    ],
 )
 def test_with_a_given_limit_tenants_that_hold_the_threads_are_stalled_once_all_runs_are_slow(
     tenants, minutes, expected

@@ -22,7 +22,7 @@ SPEED = 12
 # The seconds after which a stall is a warning, and a problem.
 STALL, STANDSTILL = 60 / SPEED, 300 / SPEED
 _PATIENCE = 180
-QUICK_START = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots", "CONCURRENCY": 20, "RESERVE": 10}
+QUICK_START = {"DEFAULTS": "0.6"}
 
 
 def shorten_thresholds(monkeypatch):

@@ -22,6 +22,7 @@ def test_the_banner_the_health_check_the_doctor_and_the_alerts_agree(situation, 
 
     verdict.assert_people_are_told(situation, admin_client)
     verdict.assert_the_doctor_agrees(situation)
+    verdict.assert_stricter_is_never_better(situation)
     if shutil.which("promtool") is None:
         pytest.skip("the alert rules need promtool; the banner and the health check have passed")
     verdict.assert_alerts_fire(situation, tmp_path / "case.yml")

@@ -1,6 +1,7 @@
 """What the banner, the health check, the doctor and the alert rules say about the database now."""
 
 import json
+from dataclasses import asdict
 from io import StringIO
 
 import yaml
@@ -43,6 +44,17 @@ def assert_the_doctor_agrees(situation):
     kinds = {"stalled": "stalled", "claim_expired": "stalled", "queue_unserved": "queue_unserved"}
     found = {kinds[each.id] for each in doctor.examine().findings if each.id in kinds}
     assert found == set(situation.problems) & set(kinds.values())
+
+
+def assert_stricter_is_never_better(situation):
+    if not situation.problems:
+        return
+    figures = monitoring.read()
+    for name, default in asdict(monitoring.Thresholds()).items():
+        for value in (default, default // 2) if name.startswith("max_") and default else ():
+            stricter = monitoring.Thresholds(**{name: value})
+            found = monitoring.problems(thresholds=stricter, figures=figures, kinds=situation.problems)
+            assert [each.kind for each in found] == situation.problems, (name, value)
 
 
 def health(*options):

@@ -1,0 +1,24 @@
+"""The values that `TENANTFAIR["DEFAULTS"]` selects. Only `conf.py` reads them.
+
+The table of a released version never changes. No table deletes runs or sets a time limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+BY_VERSION: Final[Mapping[str, Mapping[str, object]]] = {
+    "0.6": {
+        "DEFAULT_MAX_ACTIVE_RUNS": 100,
+        "SHARE": "slots",
+        "RESERVE": "auto",
+        "CONCURRENCY": 20,
+        "KEEP_PROGRESS": True,
+        "THREADS_INHERIT_SCHEMA": True,
+        "EVENT_LOOP_SYNC_CONNECTIONS": 20,
+    },
+}
+
+# A project without tenants does not get these. The cap would limit all its runs, and FIFO refuses a share.
+FOR_TENANTS: Final = frozenset({"DEFAULT_MAX_ACTIVE_RUNS", "SHARE", "RESERVE"})

@@ -12,7 +12,7 @@ JOBS ?= $(if $(DATABASE_URL),0,auto)
 # Slow tests often wait for a worker, so they get one process more than there are cores.
 test-long: JOBS = $(if $(DATABASE_URL),0,$$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 PARALLEL = --numprocesses=$(JOBS) --maxprocesses=8
-PYTEST = $(PY) -m pytest $(PARALLEL) $(if $(SHUFFLE),--shuffle=$(SHUFFLE))
+PYTEST = $(PY) -m pytest --timeout=1200 $(PARALLEL) $(if $(SHUFFLE),--shuffle=$(SHUFFLE))
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PIP_NO_INPUT := 1

@@ -22,6 +22,10 @@ pytest.register_assert_rewrite("tests.support.randomized.model_check")
 SLOW_FOLDERS = [Path(__file__).with_name(name) for name in ("long", "benchmarks")]
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
 VARIANTS = re.findall(r"^(\w\S*) *(.*)", Path(__file__).with_name("variants.txt").read_text(), re.MULTILINE)
+COSTLY = {
+    Path(__file__).parent / path
+    for path in re.findall(r"^\w\S*", Path(__file__).with_name("costly.txt").read_text(), re.MULTILINE)
+}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -65,6 +69,14 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.nodeid.startswith(f"tests/{path}") and re.search(names, item.name) for path, names in VARIANTS
     ):
         item.add_marker(pytest.mark.variant)
+    if _counts_as_slow(item.path, item.config):
+        item.add_marker(pytest.mark.slow)
+
+
+def _counts_as_slow(path: Path, config: pytest.Config) -> bool:
+    """Return whether `path` is in costly.txt, and the tests were selected neither by path nor by name."""
+    is_selection = config.option.file_or_dir or config.option.keyword
+    return not is_selection and path in COSTLY
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -73,7 +85,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
         return None
     if collection_path.match("test_*.py") and SLOW_MODULE.search(collection_path.read_text("utf-8")):
         return True
-    return True if collection_path in SLOW_FOLDERS else None
+    return True if collection_path in SLOW_FOLDERS or _counts_as_slow(collection_path, config) else None
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -51,7 +51,9 @@ def running(worker: Worker) -> Iterator[Future[int]]:
         yield code
     finally:
         worker.stop()
-        assert worker.finished.wait(LONGEST_WAIT_SECONDS)
+        if not (has_drained := worker.finished.wait(LONGEST_WAIT_SECONDS)):
+            worker.stop()  # by force, or it would claim the runs of later tests
+        assert has_drained
 
 
 def run_until_idle(**options: Any) -> int:

@@ -105,9 +105,9 @@ def test_a_batch_ends_only_when_no_task_has_left_work_on_another_database(caplog
 
     assert (completed("default"), completed(EAST)) == (3, 2)
     settled = [record for record in caplog.records if getattr(record, "event", None) == "run_settled"]
-    # A slow claim can lose its threads to the other database, and its run is then settled once more.
-    settled = [record for record in settled if "released" not in record.getMessage()]
-    assert Counter(record.database for record in settled) == {"default": 3, EAST: 2}
+    # A slow claim can lose its threads to the other database, and its run is then given back unstarted.
+    ends = Counter(record.database for record in settled if record.outcome == "completed")
+    assert ends == {"default": 3, EAST: 2}
     assert all(record.getMessage().startswith(f"[{record.database}] Run ") for record in settled)
 
 

@@ -1,0 +1,171 @@
+"""The table of what a neighbour does. Each function returns while the neighbour's work is still unfinished.
+
+Where a worker's maintenance serves both tenants, the bystander asks last and must not be served last.
+"""
+
+from datetime import timedelta
+
+from django.db import transaction
+from django.db.models import Max
+from django.utils import timezone
+
+from tenantfair import policy, runs
+from tenantfair.models import PeriodicTask, Run
+from tests.long.bystander.tasks import debounced, misbehave, overrun, pausable, work
+
+NEIGHBOUR, BYSTANDER = "neighbour", "other"
+THREADS = 20
+TABLE = {}
+
+
+def row(function):
+    TABLE[function.__name__] = function
+    return function
+
+
+def of(tenant):
+    return Run.objects.filter(scope_key=tenant)
+
+
+def flood(count, task, *args, each=lambda number: {}, **options):
+    return runs.enqueue_many(
+        runs.NewRun(task=task, tenant_id=NEIGHBOUR, **{"args": args, **options, **each(number)})
+        for number in range(count)
+    )
+
+
+def last(rows, column):
+    return rows.aggregate(last=Max(column))["last"]
+
+
+# Tasks that behave badly
+
+
+@row
+def computes(scene):
+    flood(scene.size, misbehave, "compute")
+    scene.until_starts(THREADS // 2 - 1)
+
+
+@row
+def hangs(scene):
+    flood(scene.size, work, scene.never)
+    scene.until_starts(THREADS // 2 - 1)
+
+
+@row
+def cancels_and_resubmits(scene):
+    hangs(scene)
+    for _ in range(THREADS + scene.size // 200):
+        held = scene.until(lambda: [*of(NEIGHBOUR).exclude(claim_token=None)], "a run is claimed")
+        scene.cancel(held)
+    assert "is stopped by force" not in scene.worker.said()
+
+
+@row
+def times_out(scene):
+    flood(scene.size, overrun)
+    scene.until(lambda: any(line["child"] for line in scene.starts(NEIGHBOUR)), "it is isolated")
+
+
+@row
+def fails(scene):
+    flood(scene.size, misbehave, "fail", retry_limit=100)
+    scene.until_starts(3 * THREADS)
+
+
+@row
+def snoozes_waits_and_yields_for_ever(scene):
+    flood(5, misbehave, "yield")
+    flood(scene.size, misbehave, each=lambda number: {"args": [("snooze", "wait")[number % 2]]})
+    scene.until_starts(3 * THREADS)
+
+
+@row
+def sends_large_arguments(scene):
+    flood(scene.size // 20, work, scene.never, "x" * 250_000)
+    scene.until_starts(THREADS // 2 - 1)
+
+
+@row
+def leaves_things_on_its_threads(scene):
+    flood(scene.size, misbehave, each=lambda number: {"args": [("litter", "leave a loop")[number % 2]]})
+    scene.until_starts(3 * THREADS)
+    assert not of(NEIGHBOUR).filter(failures__gt=0).exists()
+    assert "the worker failed around" not in scene.worker.said()
+
+
+# Each feature, many times
+
+
+@row
+def uses_keys_priorities_and_delays(scene):
+    flood(scene.size, work, scene.never, serial_key="one")
+    for options in (
+        lambda number: {"serial_key": number},
+        lambda number: {"unique_key": number},
+        lambda number: {"priority": number % 201 - 100, "run_after": timedelta(milliseconds=number)},
+    ):
+        flood(scene.size, work, scene.never, each=options)
+    scene.until_starts(THREADS // 2 - 1)
+
+
+@row
+def opens_batches(scene):
+    member = runs.NewRun(task=work, args=[scene.never])
+    runs.enqueue_batch([member] * scene.size, tenant_id=NEIGHBOUR)
+    with transaction.atomic():
+        for _ in range(scene.size):
+            runs.enqueue_batch([member], then=[member], tenant_id=NEIGHBOUR)
+    runs.enqueue_batch([runs.NewRun(task=work)], then=[runs.NewRun(task=work)], tenant_id=BYSTANDER)
+
+
+@row
+def debounces(scene):
+    for _ in range(2):
+        flood(scene.size, debounced, each=lambda number: {"args": [number, scene.never]})
+    runs.enqueue(debounced, args=[1], tenant_id=BYSTANDER)
+
+
+@row
+def lets_runs_expire(scene):
+    hangs(scene)
+    policy.pause("paused")
+    with transaction.atomic():
+        flood(scene.size, work, scene.never, expires=0.001)
+        runs.enqueue(work, tenant_id="paused", expires=0.001)
+    late = Run.objects.exclude(expires_at=None)
+    scene.until(lambda: not late.filter(finished_at=None).exists(), "all have expired")
+    assert last(of("paused"), "finished_at") < last(of(NEIGHBOUR), "finished_at")
+
+
+@row
+def has_runs_of_a_paused_task(scene):
+    policy.pause_task(pausable)
+    flood(scene.size, pausable, scene.never)
+    runs.enqueue(pausable, tenant_id=BYSTANDER)
+    scene.until(of(BYSTANDER).exclude(paused_due_at=None).exists, "the bystander's run is set aside")
+    policy.resume_task(pausable)
+
+
+@row
+def schedules_periodic_tasks(scene):
+    due = timezone.now() - timedelta(days=1)
+
+    def schedule(tenant, name, *args):
+        return PeriodicTask(
+            tenant=tenant, name=name, task=work.module_path, args=args, every=86_400, open_from=due
+        )
+
+    with transaction.atomic():
+        rows = [schedule(NEIGHBOUR, number, scene.never) for number in range(scene.size)]
+        PeriodicTask.objects.bulk_create([*rows, schedule(BYSTANDER, "daily")])
+    scene.until(lambda: of(NEIGHBOUR).count() >= scene.size, "all have fired")
+    assert of(BYSTANDER).exclude(tick=None).earliest("pk").pk < last(of(NEIGHBOUR), "pk")
+
+
+@row
+def cancels_in_bulk(scene):
+    hangs(scene)
+    flood(scene.size, work, run_after="1d")
+    scene.meanwhile(lambda: runs.cancel_many(tenant_id=NEIGHBOUR, state="scheduled"))

@@ -82,6 +82,7 @@ class Settings:
     drain_timeout: float = 25.0
     default_timeout: float | None = None
     stop_grace: float = 3.0
+    cancel_grace: float | None = None
     freeze_timeout: float = 60.0
     isolation_period: float = 600.0
     unique_key_timeout: float = 10.0
@@ -504,6 +505,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "POLL_INTERVAL": partial(_seconds, 0.01, 3600.0),
     "DRAIN_TIMEOUT": partial(_seconds, 0.0, 86_400.0),
     "STOP_GRACE": partial(_seconds, 0.1, 86_400.0),
+    "CANCEL_GRACE": partial(_seconds, 0.0, 86_400.0),
     "FREEZE_TIMEOUT": partial(_seconds, 1.0, 31_536_000),
     "ISOLATION_PERIOD": partial(_seconds, 0.0, 31_536_000),
     "UNIQUE_KEY_TIMEOUT": partial(_seconds, 0.001, 86_400.0),

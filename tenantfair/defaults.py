@@ -14,6 +14,7 @@ BY_VERSION: Final[Mapping[str, Mapping[str, object]]] = {
         "SHARE": "slots",
         "RESERVE": "auto",
         "CONCURRENCY": 20,
+        "CANCEL_GRACE": 60,
         "KEEP_PROGRESS": True,
         "THREADS_INHERIT_SCHEMA": True,
         "EVENT_LOOP_SYNC_CONNECTIONS": 20,

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import logging
 import threading
@@ -45,6 +46,15 @@ class SharedCaches:
                 backend.close()
             except Exception:  # a backend may raise anything; the others must still be closed
                 log_safely(logger, logging.WARNING, "A cache of a task could not be closed", exc_info=True)
+
+
+def has_running_loop() -> bool:
+    """Return whether this thread is in an event loop, as Playwright leaves it. No query works there."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 class ThreadLocalWatch:

@@ -46,6 +46,10 @@ class HeldLease:
     has_jobs: Callable[[], bool] = lambda: False
     # Whether the task was waiting for a lock when it was asked to stop.
     was_locked_out: bool = False
+    # Whether its run is cancelled or deleted, and so has CANCEL_GRACE. Never set without that setting.
+    is_cancelled: bool = False
+    # Whether a cancelled task of its tenant still had a thread when it was claimed.
+    follows_cancel: bool = False
     # What the attempt has done to a process. Its tenant is marked before its outcome is stored.
     harm: Harm | None = None
     concluded: threading.Lock = field(default_factory=threading.Lock)
@@ -196,6 +200,10 @@ class HeldLeases:
         with self._changed:
             begun = [held for held in self._held.values() if held.has_thread]
         return [held for held in begun if not (held.ended or held.concluded.locked())]
+
+    def in_grace(self) -> list[HeldLease]:
+        """Return the cancelled leases whose tasks go on in this process."""
+        return [held for held in self.unconcluded() if held.is_cancelled and held.kill_child is None]
 
     def __len__(self) -> int:
         with self._changed:

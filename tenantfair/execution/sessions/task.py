@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -17,6 +18,7 @@ from django.utils.connection import ConnectionDoesNotExist
 from tenantfair.claim.records import Lease
 from tenantfair.db.deadlines import shut_down
 from tenantfair.execution.control import CallControl
+from tenantfair.execution.isolation import has_running_loop
 from tenantfair.execution.sessions import pools, reuse
 from tenantfair.execution.sessions.queries import cancel_queries, is_busy
 from tenantfair.execution.sessions.store import IdleSessions
@@ -66,7 +68,13 @@ class TaskSessions:
             for connection in dict.fromkeys([*connections.all(initialized_only=True), *self.opened]):
                 with suppress(AttributeError):  # a connection that the task has made itself is not listed
                     del connections[connection.alias]
-                self._take_back(connection)
+                if has_running_loop():
+                    # Django refuses to close it here, and a pool would lose it for good.
+                    connection.inc_thread_sharing()
+                    with ThreadPoolExecutor(1, "tenantfair-closing") as thread:
+                        thread.submit(self._take_back, connection).result()
+                else:
+                    self._take_back(connection)
         finally:
             # Removed last, so that `disconnect_waiting()` can also cut a reset that waits for the server.
             running.by_thread.pop(self._thread, None)

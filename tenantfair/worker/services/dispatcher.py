@@ -42,6 +42,7 @@ from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.policy import aside
 from tenantfair.runs.log_facts import run_facts
+from tenantfair.worker import losses
 from tenantfair.worker.availability import DISPATCHER, read_only_error
 from tenantfair.worker.config import logger
 from tenantfair.worker.context import Context
@@ -322,6 +323,7 @@ class Dispatcher(Service):
         # Hold all before the first starts: tasks that compute leave this thread little time for the others.
         taken = context.leases.take(batch.leases[:count], have_threads=True)
         surplus = context.leases.take(batch.leases[count:], have_threads=False)
+        losses.note_cancels(context, [*taken, *surplus])
         self._executor.expect([*taken, *surplus])
         may_start = time.monotonic() - asked_at <= context.leases.lease_seconds
         have_started = self._launch_all(taken, may_start=may_start)

@@ -5,7 +5,8 @@ runs the task. So no lease waits for a long task, and short tasks run one after 
 
 Python cannot clear what libraries keep in thread-locals. So a thread whose tasks have used any does not run a
 lease of another tenant: it hands the lease and its cache backends to a new thread and ends.
-Each tenantless run counts as a tenant of its own.
+Each tenantless run counts as a tenant of its own. A thread on which a task has left an event loop running
+serves nobody again.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import Final, NamedTuple
 
 from tenantfair.core.errors import bounded
 from tenantfair.execution import execute, leftovers
-from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch
+from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch, has_running_loop
 from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.execution.sessions.turns import Turns
@@ -159,9 +160,9 @@ class Executor:
         job = first or self._next()
         while job is not None:
             with self._config.naming_database(job.using):
-                self._run(job, slot)
+                is_fit = self._run(job, slot) and not has_running_loop()
             previous, job = job, self._next()
-            if job is not None and not job.has_tenant_of(previous) and not watch.is_clean():
+            if job is not None and not (is_fit and (job.has_tenant_of(previous) or watch.is_clean())):
                 self._hand_over(slot, job)
                 return
 
@@ -198,7 +199,8 @@ class Executor:
                     self._call()
                 return job
 
-    def _run(self, job: _Job, slot: _Slot) -> None:
+    def _run(self, job: _Job, slot: _Slot) -> bool:
+        """Give the lease its outcome. Return False if the worker's own code has failed on this thread."""
         held, started = job.held, time.monotonic()
         outcome: Outcome = Retry(held.lease, _LOST)
         try:
@@ -217,10 +219,12 @@ class Executor:
                 tenant_id=held.lease.tenant_id,
                 level=logging.CRITICAL,
             )
+            return False
         finally:
             with self._lock:
                 self._jobs -= 1
             job.completer.conclude(held, outcome, time.monotonic() - started)
+        return True
 
     def _attempt(self, job: _Job, slot: _Slot) -> Outcome:
         held = job.held

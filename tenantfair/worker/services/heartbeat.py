@@ -22,8 +22,8 @@ from django.db import Error
 from tenantfair import claim, metrics, policy
 from tenantfair.jitter import jittered
 from tenantfair.runs import serial_keys
-from tenantfair.runs.log_facts import run_facts
-from tenantfair.runs.running import extend, held_tokens
+from tenantfair.runs.running import extend
+from tenantfair.worker import losses
 from tenantfair.worker.availability import HEARTBEAT
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
@@ -134,11 +134,7 @@ class Heartbeat(Service):
 
     def check(self) -> None:
         """Mark the leases of long tasks that are no longer this worker's, and look for neglected work."""
-        running = self._long_running()
-        ours = held_tokens([held.lease for held in running], using=self.config.using)
-        for held in running:
-            if held.lease.claim_token not in ours and self._leases.lose(held):
-                self._report_loss(held)
+        losses.check(self.context, self._long_running())
         is_neglecting = (
             self.context.state.dispatcher_wakeup.is_stopped
             and self.context.threads.free > 0
@@ -155,18 +151,9 @@ class Heartbeat(Service):
         for batch in _batches(to_renew):
             leases = [held.lease for held in batch.values()]
             ours = extend(leases, using=self.config.using)
-            for run_id, held in batch.items():
-                if run_id in ours:
-                    if not ours[run_id]:
-                        skipped.append(held)
-                elif self._leases.lose(held):
-                    self._report_loss(held)
+            skipped += [held for run_id, held in batch.items() if run_id in ours and not ours[run_id]]
+            losses.mark(self.context, [held for run_id, held in batch.items() if run_id not in ours])
         self._skipped = skipped
-
-    def _report_loss(self, held: HeldLease) -> None:
-        metrics.increment("tenantfair_fences_lost_total", operation="heartbeat")
-        message = "Run %s is no longer this worker's; its result will be dropped"
-        self.log.warning("fence_lost", message, held.lease.run_id, **run_facts(held.lease))
 
 
 def _batches(to_renew: Sequence[HeldLease]) -> list[dict[UUID, HeldLease]]:

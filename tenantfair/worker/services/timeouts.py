@@ -4,6 +4,8 @@
     a third into the grace   `TaskInterrupted` is raised in its thread, and its queries and processes end
     after the grace          it is stuck: only the end of its process can stop it
 
+With `CANCEL_GRACE`, a cancelled task gets that long before the second step.
+
 From the second step on, a worker that owns its process no longer trusts it. It isolates the task's tenant,
 claims no more, and is replaced once its other tasks have ended. A stuck run waits for those for at most
 `FREEZE_TIMEOUT`. In any other process the worker abandons a stuck thread.
@@ -52,8 +54,8 @@ _MAIN_STUCK_SECONDS: Final = 10.0
 class _Stopping:
     """How far the stopping of one task has come."""
 
-    # By the clock of its call.
-    asked_at: float
+    # From when `STOP_GRACE` counts, by the clock of its call. For a cancelled task it may lie ahead.
+    began_at: float
     is_interrupted: bool = False
     is_stuck: bool = False
 
@@ -101,7 +103,9 @@ class Timeouts(Service):
         }
         grace = self.config.settings.stop_grace
         for held, stopping in self._stopping.items():
-            waited = held.monitor.control.now() - stopping.asked_at
+            if not _may_go_on(held):
+                stopping.began_at = min(stopping.began_at, held.monitor.control.now())
+            waited = held.monitor.control.now() - stopping.began_at
             if not stopping.is_interrupted and waited >= grace * _INTERRUPT_SHARE:
                 stopping.is_interrupted = True
                 if self.config.owns_process and held.monitor.control.is_interruptible:
@@ -124,11 +128,11 @@ class Timeouts(Service):
 
     @property
     def has_waited_too_long(self) -> bool:
-        """Whether a stuck task's run has waited `FREEZE_TIMEOUT` for the end of the process."""
+        """Whether a stuck task's run or serial key has waited `FREEZE_TIMEOUT` for the process to end."""
         return self.config.owns_process and any(
-            held.monitor.control.now() - stopping.asked_at > self.config.settings.freeze_timeout
+            held.monitor.control.now() - stopping.began_at > self.config.settings.freeze_timeout
             for held, stopping in self._stopping.items()
-            if stopping.is_stuck and not held.monitor.lost.is_set()
+            if stopping.is_stuck and (not held.monitor.lost.is_set() or held.lease.key_held_since)
         )
 
     def cut_off(self, postponed: dict[UUID, Outcome] | None = None) -> None:
@@ -168,7 +172,10 @@ class Timeouts(Service):
             metrics.increment("tenantfair_worker_events_total", event="timeout")
             message = "Run %s has reached its time limit"
             self.log.warning("run_timed_out", message, held.lease.run_id, **run_facts(held.lease))
-        return _Stopping(held.monitor.control.now())
+        settings, began_at = self.config.settings, held.monitor.control.now()
+        if held.is_cancelled and settings.cancel_grace is not None:
+            began_at += settings.cancel_grace - settings.stop_grace * _INTERRUPT_SHARE
+        return _Stopping(began_at)
 
     def _on_damage(self, held: HeldLease) -> None:
         """Isolate the tenant of a task that has to be stopped by force, and have the process replaced."""
@@ -245,6 +252,12 @@ class Timeouts(Service):
 def _can_leave_loop(held: HeldLease) -> bool:
     """Return whether a coroutine is stranded, and giving it back cannot start its run beside its own jobs."""
     return held.monitor.control.is_stranded and (held.monitor.lost.is_set() or not held.has_jobs())
+
+
+def _may_go_on(held: HeldLease) -> bool:
+    """Return whether a task keeps what is left of its `CANCEL_GRACE`."""
+    # A run that follows a cancel is in a thread only if this worker cannot isolate it.
+    return not (held.monitor.control.is_overdue or held.monitor.draining.is_set() or held.follows_cancel)
 
 
 def _must_stop(held: HeldLease) -> bool:

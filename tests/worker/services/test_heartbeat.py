@@ -90,13 +90,14 @@ def test_a_task_that_ends_just_as_its_loss_is_noticed_is_counted_once(
     Run.objects.update(claim_token="11111111-1111-4111-8111-111111111111")
     completer = Completer(context)
     heartbeat = Heartbeat(context)
-    report = heartbeat._report_loss
+    lose = context.leases.lose
 
-    def end_and_report(lost: HeldLease) -> None:
+    def lose_and_end(lost: HeldLease) -> bool:
+        is_lost = lose(lost)
         completer.put(holding, runs.Completed(holding.lease, None), 0.0)
-        report(lost)
+        return is_lost
 
-    monkeypatch.setattr(heartbeat, "_report_loss", end_and_report)
+    monkeypatch.setattr(context.leases, "lose", lose_and_end)
     heartbeat.renew()
     ended = in_django_thread(completer.run)
     assert context.leases.wait_until_empty(LONGEST_WAIT_SECONDS)

@@ -1,0 +1,96 @@
+"""A cancelled task gets CANCEL_GRACE, and its tenant cannot fill the reserve meanwhile."""
+
+import pytest
+
+from tenantfair import claim, policy, runs
+from tenantfair.worker import losses
+from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.timeouts import Timeouts
+from tests.support.tasks import echo
+from tests.support.worker_parts import hold, worker_context
+
+pytestmark = pytest.mark.django_db
+
+
+class Rig:
+    """A worker's leases, whose clocks the test sets."""
+
+    def __init__(self):
+        self.context = worker_context(threads=2, owns_process=True)
+        self.timeouts = Timeouts(self.context, Completer(self.context))
+        self.stuck, self.seconds = [], 0
+        self.timeouts._on_stuck = self.stuck.append
+
+    def start(self, tenant="acme", **options):
+        runs.enqueue(echo, tenant_id=tenant, **options)
+        held = hold(self.context, *claim.claim_due(1, allow_in_transaction=True).leases)
+        held.monitor.control.delay = lambda: -self.seconds
+        losses.note_cancels(self.context, [held])
+        return held
+
+    def lose(self, held, how=runs.cancel):
+        how(held.lease.run_id)
+        losses.check(self.context, [held])
+        self.timeouts._step()
+
+    def stuck_after(self, seconds):
+        self.timeouts._step()
+        self.seconds += seconds
+        for _ in ("interrupt", "give up"):
+            self.timeouts._step()
+        return self.stuck
+
+
+@pytest.fixture
+def rig(request, settings):
+    settings.TENANTFAIR = {"DEFAULTS": "0.6", "CANCEL_GRACE": getattr(request, "param", "1h")}
+    policy.synchronize()
+    return Rig()
+
+
+def test_a_cancelled_task_is_asked_at_once_and_forced_after_its_grace(rig):
+    rig.lose(held := rig.start())
+
+    assert held.monitor.control.is_asked
+    assert rig.stuck_after(3000) == []
+    assert rig.stuck_after(700) == [held]
+
+
+@pytest.mark.parametrize(("rig", "how"), [("1h", runs.interrupt), (None, runs.cancel)], indirect=["rig"])
+def test_there_is_no_grace_for_a_run_that_starts_again_or_without_the_setting(rig, how):
+    rig.lose(held := rig.start(), how)
+
+    assert rig.stuck_after(4) == [held]
+
+
+@pytest.mark.parametrize("end", ["drain", "time limit"])
+def test_a_drain_or_the_time_limit_ends_the_grace(rig, end):
+    rig.lose(held := rig.start())
+
+    if end == "drain":
+        rig.context.leases.draining.set()
+    else:
+        held.monitor.control.begin_awaiting(timeout=0)
+
+    assert rig.stuck_after(4) == [held]
+
+
+@pytest.mark.parametrize(("tenant", "follows"), [("acme", True), ("globex", False)])
+def test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_does(rig, tenant, follows):
+    runs.cancel(rig.start().lease.run_id)
+
+    second = rig.start(tenant)
+    rig.lose(second)
+
+    assert second.follows_cancel is follows
+    assert rig.stuck_after(4) == [second] * follows
+
+
+@pytest.mark.parametrize("key", ["endpoint", None])
+def test_a_cancelled_task_that_is_stuck_keeps_a_serial_key_only_for_the_freeze_timeout(rig, key):
+    rig.lose(rig.start(serial_key=key))
+
+    rig.stuck_after(3610)
+    assert not rig.timeouts.has_waited_too_long
+    rig.stuck_after(60)
+    assert rig.timeouts.has_waited_too_long is bool(key)

@@ -41,9 +41,11 @@ def eras_of(ring, table):
 
 
 def in_transaction(ring, level):
-    """Return a session that has a snapshot, and that fails instead of waiting."""
+    """Return a session that has a snapshot, and that fails instead of waiting for the test's other ones."""
     host = ring.session()
-    host.execute(f"BEGIN ISOLATION LEVEL {level}; SET LOCAL lock_timeout = 1; SELECT FROM tenantfair_run")
+    # Those never let go meanwhile, but autovacuum takes a brief lock when it truncates a table.
+    host.execute("SET lock_timeout = '10s'")
+    host.execute(f"BEGIN ISOLATION LEVEL {level}; SELECT FROM tenantfair_run")
     return host
 
 

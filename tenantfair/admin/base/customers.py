@@ -44,7 +44,10 @@ def _has_rights_from(schema: str, user: Any) -> bool:
     users = get_user_model()
     if not user.is_authenticated or _schema_of(users) == schema:
         return True
-    stores = [Permission, *(model for model in apps.get_models() if issubclass(model, PermissionsMixin))]
+    stores: list[type[Model]] = [
+        Permission,
+        *(model for model in apps.get_models() if issubclass(model, PermissionsMixin)),
+    ]
     local = [model for model in stores if _schema_of(model) == schema]
     if not local:
         return False

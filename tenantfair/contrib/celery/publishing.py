@@ -14,12 +14,12 @@ from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import current, options, replacing, revoking
 from tenantfair.contrib.celery.exceptions import MessageTooLarge
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, UNLOCK, Message
-from tenantfair.contrib.celery.other_connections import on_other_connections
 from tenantfair.contrib.celery.tasks import CeleryTask, task_named
 from tenantfair.core import payloads
 from tenantfair.core.values import supports_priorities
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import DatabasesUnavailable, RunExists, RunNotFound
+from tenantfair.execution.sessions.other_connections import on_other_connections
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import backlog

@@ -17,10 +17,10 @@ from tenantfair import databases, schema
 from tenantfair.contrib.celery import beat, control, current, inspection, options
 from tenantfair.contrib.celery.exceptions import BrokerBacklogFull, BrokerUnavailable, NotSupported
 from tenantfair.contrib.celery.messages import Message
-from tenantfair.contrib.celery.other_connections import on_other_connections
 from tenantfair.contrib.celery.publishing import publish
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import BacklogFull
+from tenantfair.execution.sessions.other_connections import on_other_connections
 from tenantfair.execution.sessions.transactions import close_broken
 
 T = TypeVar("T")

@@ -1,7 +1,7 @@
 # Needs python3 (3.11 or newer) with pip, and make. Everything else comes into .venv at first use.
 
 .DEFAULT_GOAL := help
-.PHONY: help test test-long test-variants test-oldest test-last-release release-check lint types docs pictures demo admin proof soak mutants snapshot test-matrix test-celery test-products bench bench-peers clean rebuild
+.PHONY: help test test-long test-variants test-oldest test-last-release release-check lint types docs pictures demo admin proof soak mutants sql test-matrix test-celery test-products bench bench-peers clean rebuild
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -93,7 +93,8 @@ soak: $(VENV)/.stamp ## Use every feature at once under kills, restarts and move
 mutants: $(VENV)/.stamp ## Break each rule once and see that a test notices
 	@$(PY) -m tests.long.mutants $(ARGS)
 
-snapshot: $(VENV)/.stamp ## Write the schema of a fresh install to tests/sql/schema.sql
+sql: $(VENV)/.stamp ## Write edited SQL functions into a migration, and update tests/sql/schema.sql
+	@$(PY) -m tests.sql.writer
 	@$(PY) -m tests.support.db.snapshot $(ARGS)
 
 test-matrix: $(VENV)/.stamp ## Run a slice of the tests on other versions of Python, Django and PostgreSQL

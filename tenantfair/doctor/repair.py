@@ -38,7 +38,7 @@ _MESSAGES: Final = {
 }
 # Changes that name a table or a batch; the others name a scope.
 _UNSCOPED_CHANGES: Final = ("identity_moved", "policy_restored", "batch_recounted")
-# These triggers cannot be replaced. Each has a file of its name, and a statement that drops it.
+# These triggers cannot be replaced. Each has a statement that drops it.
 _CONSTRAINT_TRIGGERS: Final = {
     "tenantfair_pending_fold": "doctor_drop_fold_trigger",
     "tenantfair_debounce": "doctor_drop_debounce_trigger",
@@ -108,13 +108,15 @@ def reinstall(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_M
     with _repair_transaction(database):
         database.execute("set_lock_timeout", [f"{lock_timeout_ms}ms"])
         database.execute("doctor_lock_tables")
-        for name in manifest.current_files():
-            if (trigger := name.partition(".")[0]) in _CONSTRAINT_TRIGGERS:
+        functions = {name: function.definition for name, function in manifest.functions().items()}
+        database.raw(sql.pinned("\n".join(manifest.in_creation_order(functions))))
+        for trigger, definition in manifest.triggers().items():
+            if trigger in _CONSTRAINT_TRIGGERS:
                 # Dropping it waits for every transaction that has written to its table, so keep a sound one.
                 if trigger not in broken_triggers:
                     continue
                 database.execute(_CONSTRAINT_TRIGGERS[trigger])
-            database.raw(sql.install(name))
+            database.raw(sql.pinned(definition))
         after = _problems(database)
     return [Change(what="reinstalled", name=problem.text) for problem in before if problem not in after]
 

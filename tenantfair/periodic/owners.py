@@ -73,7 +73,7 @@ def split(using: str, mapped: Mapping[str, str | None], tick: datetime) -> tuple
             database.execute("record_departure", {"scope_keys": leaving, "not_before": None})
     if any(stay.lacks_arrival for stay in stays.values()):
         with without_waiting(database := Database(using)):
-            database.execute("record_arrivals")
+            database.execute("record_missing_arrivals")
     owners, doubtful = dict(mapped), {}
     for tenant in movable:
         if (stay := stays.get(tenant)) is None:

@@ -1,8 +1,8 @@
-"""Loads the SQL that ships with the package: one file per function or statement, in folders by job.
+"""Loads the SQL that ships with the package. A file's name is unique across the folders.
 
-A file's name is unique across the folders. `NAME.vN.sql` is installed by exactly one migration and never
-changes once released; `manifest` lists the current ones. A file without a version is a statement that Python
-runs, and `{{ name }}` in it stands for another file. Only its variant `NAME+` has the parts in `{+ +}`.
+Migrations load `history/`, and nothing else does. In the other folders, `tenantfair_NAME.sql` defines today's
+function of that name, and any other file is a statement that Python runs. In a statement, `{{ name }}` stands
+for another file, and only the variant `NAME+` has the parts in `{+ +}`.
 This module imports nothing of the package, because migrations depend on it.
 """
 
@@ -47,6 +47,12 @@ def load(name: str) -> str:
 def statement(name: str) -> str:
     """Return `load(name)` without its leading comment: tracing tools name a span after the first word."""
     return "\n".join(dropwhile(lambda line: line.startswith("--") or not line, load(name).splitlines()))
+
+
+def function_files() -> list[str]:
+    """Return the names of the files that define today's functions, triggers and types."""
+    # Their namesakes in `history/` end with a version, such as ".v1".
+    return sorted(name for name in _TEXTS if re.fullmatch(r"tenantfair_\w+", name))
 
 
 def is_packaged(text: str) -> bool:

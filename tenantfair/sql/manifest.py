@@ -1,10 +1,8 @@
-"""Lists the SQL files that define functions and triggers, in the order in which they are installed.
+"""Lists today's functions and triggers, and the files of those that the migrations up to 0017 install.
 
-Migrations, the schema check, the doctor, the certificate and the tests all read this list, so none of them
-can work on a superseded function. Files that only create or alter tables are named by their migration alone.
-
-Released migrations read their own entry, `DROPPED`, `superseded_by()`, `functions_of()` and `reverse_of()`.
-A new migration only adds an entry.
+The schema check, the doctor, the certificate and the tests read `functions()` and `triggers()`, which come
+from the editable files. Released migrations read `INSTALLED_BY`, `DROPPED`, `superseded_by()`,
+`functions_of()` and `reverse_of()`. Later migrations need no entry here.
 """
 
 from __future__ import annotations
@@ -12,10 +10,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from functools import cache
+from graphlib import TopologicalSorter
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from tenantfair.sql import load
+from tenantfair.sql import function_files, load
 
 # A released migration's entry never changes. A later file's function supersedes an earlier one of the same
 # name. From 0014 on, a file has one function, and is named after it.
@@ -190,14 +189,18 @@ DROPPED: Final = (
     "tenantfair_claim_lap.v1",
 )
 
-_DEFINITION: Final = re.compile(
+FUNCTION: Final = re.compile(
     r"^CREATE OR REPLACE (?:FUNCTION|PROCEDURE) (?P<name>\w+)\(.*?\$(?P=name)\$(?P<body>.*?)\$(?P=name)\$;",
+    re.DOTALL | re.MULTILINE,
+)
+TRIGGER: Final = re.compile(
+    r"^CREATE (?:OR REPLACE|CONSTRAINT) TRIGGER (?P<name>\w+).*?EXECUTE FUNCTION .*?;",
     re.DOTALL | re.MULTILINE,
 )
 
 
 class Function(NamedTuple):
-    """One function of the current schema: its file, its whole CREATE statement, and its body."""
+    """One function: its file, its whole CREATE statement, and its body."""
 
     file: str
     definition: str
@@ -216,9 +219,28 @@ class Function(NamedTuple):
         return [words[-1] for words in arguments if words and words[0] != "OUT"]
 
 
-def current_files() -> list[str]:
-    """Return the files that define the current schema, in an order in which they can be installed."""
-    return _files_after(INSTALLED_BY)
+@cache
+def functions() -> dict[str, Function]:
+    """Return today's functions by name."""
+    return _functions_in(function_files())
+
+
+def triggers() -> dict[str, str]:
+    """Return the CREATE statements of today's triggers by name."""
+    return {match["name"]: match[0] for file in function_files() for match in TRIGGER.finditer(load(file))}
+
+
+def in_creation_order(definitions: dict[str, str]) -> list[str]:
+    """Sort CREATE FUNCTION statements, given by name, so that PostgreSQL accepts each.
+
+    A function in LANGUAGE sql can only be created after those that it calls.
+    """
+    order: TopologicalSorter[str] = TopologicalSorter()
+    for name, definition in definitions.items():
+        code = re.sub("--.*", "", definition)
+        called = re.findall(r"(\w+)\(", code) if "LANGUAGE sql" in code else []
+        order.add(name, *(other for other in called if other in definitions and other != name))
+    return [definitions[name] for name in order.static_order()]
 
 
 def superseded_by(migration: str) -> list[str]:
@@ -232,15 +254,7 @@ def superseded_by(migration: str) -> list[str]:
 
 def functions_of(file: str) -> dict[str, Function]:
     """Return the functions that one file defines, by name."""
-    return {
-        match["name"]: Function(file, match[0], match["body"]) for match in _DEFINITION.finditer(load(file))
-    }
-
-
-@cache
-def functions() -> dict[str, Function]:
-    """Return the functions of the current schema by name."""
-    return _functions_in(current_files())
+    return {match["name"]: Function(file, match[0], match["body"]) for match in FUNCTION.finditer(load(file))}
 
 
 def reverse_of(migration: str) -> str:

@@ -16,7 +16,6 @@ from django.core.management import call_command
 from django.db import ProgrammingError, connections
 from django.db.migrations.operations import RunSQL
 
-import tenantfair
 from tenantfair import policy, schema, sql
 from tenantfair.models import Partition, Policy, Run, Schedule
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
@@ -60,7 +59,7 @@ def objects_of(alias: str) -> set[str]:
 
 @database
 def test_a_fresh_install_equals_the_committed_snapshot(empty: str) -> None:
-    """`python -m tests.support.db.snapshot` writes the new one; its diff is part of the review."""
+    """`make sql` writes the new one; its diff is part of the review."""
     migrate(empty)
 
     assert dump(empty).splitlines() == SNAPSHOT.read_text(encoding="utf-8").splitlines()
@@ -264,18 +263,6 @@ def test_every_statement_of_a_migration_can_be_taken_back() -> None:
     for name, operation in run_sql_operations():
         assert operation.reversible, name
         assert operation.reverse_sql is not RunSQL.noop or operation.sql in leave_no_object, name
-
-
-def test_every_other_file_is_loaded_by_name_somewhere() -> None:
-    source = "\n".join(
-        path.read_text(encoding="utf-8")
-        for path in Path(tenantfair.__file__).parent.rglob("*")
-        if path.suffix in {".py", ".sql"}
-    )
-
-    for name in sql_files():
-        if not is_versioned(name) and not is_reverse(name):
-            assert f'"{name}"' in source or f"{{{{ {name} }}}}" in source, name
 
 
 def test_functions_replace_and_never_drop() -> None:

@@ -3,7 +3,7 @@ SELECT
     scope_key,
     moved_to IS NOT NULL AS has_left,
     -- A move may have ended after the tick. The margin is for the difference of two servers' clocks.
-    -- Until record_arrivals has run, a move by 0.2.0 has only updated_at, which each grant sets too.
+    -- Until record_missing_arrivals has run, a move by 0.2.0 has only updated_at, which each grant sets too.
     moving_from IS NOT NULL
         OR coalesce((move_state ->> 'arrived_at')::timestamptz, updated_at)
             >= %(tick)s::timestamptz - interval '5 seconds' AS is_recent,

@@ -1,7 +1,8 @@
-"""A readable dump of what the migrations install: `make snapshot` writes it to tests/sql/schema.sql.
+"""A readable dump of what the migrations install: `make sql` writes it to tests/sql/schema.sql.
 
 The text is made from catalog queries and is the same on every supported PostgreSQL. It is for people and
-for comparison, not for execution: each function appears with its installed body and its file.
+for comparison, not for execution. A function's body appears only if it differs from that in its editable
+file, so a fresh install shows none, and two equal dumps still mean equal functions.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ SELECT
     obj_description(c.oid, 'pg_class')
 FROM pg_class AS c
 WHERE c.relnamespace = quote_ident(current_schema())::regnamespace
-    AND c.relkind IN ('r', 'p', 'v', 'm', 'S')
+    AND c.relkind IN ('r', 'p', 'v', 'm', 'c', 'S')
     AND c.relname <> 'django_migrations' AND c.relname NOT LIKE 'django_migrations_%%'
-ORDER BY c.relkind = 'S', c.relname COLLATE "C"
+ORDER BY c.relkind = 'c', c.relkind = 'S', c.relname COLLATE "C"
 """
 
 COLUMNS = """
@@ -40,7 +41,7 @@ JOIN pg_type AS t ON t.oid = a.atttypid
 LEFT JOIN pg_collation AS l ON l.oid = a.attcollation
 LEFT JOIN pg_attrdef AS d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
 WHERE c.relnamespace = quote_ident(current_schema())::regnamespace
-    AND c.relkind IN ('r', 'p', 'v', 'm') AND a.attnum > 0 AND NOT a.attisdropped
+    AND c.relkind IN ('r', 'p', 'v', 'm', 'c') AND a.attnum > 0 AND NOT a.attisdropped
 ORDER BY a.attrelid, a.attnum
 """
 
@@ -110,7 +111,7 @@ def dump(alias: str) -> str:
 
         ((schema,),) = rows("SELECT quote_ident(current_schema())")
         parts = [
-            "-- What a fresh install consists of. Written by `make snapshot`; do not edit.",
+            "-- What a fresh install consists of. Written by `make sql`; do not edit.",
             *_relations(rows),
             *_functions(rows),
             *(f"-- ROW of tenantfair_policy: {row}" for (row,) in rows(POLICY)),
@@ -143,6 +144,9 @@ def _relations(rows: Callable[[str], list[tuple]]) -> list[str]:
             continue
         unlogged = "UNLOGGED " if persistence == "u" else ""
         body = ",\n    ".join(members[relation])
+        if kind == "c":
+            parts.append(f"CREATE TYPE {name} AS (\n    {body}\n);")
+            continue
         lines = [f"CREATE {unlogged}TABLE {name} (\n    {body}\n){_options(options)};", *followers[relation]]
         if comment:
             lines.append(f"COMMENT ON TABLE {name} IS '{comment}';")
@@ -181,8 +185,7 @@ def _options(options: list[str] | None) -> str:
 
 
 def _functions(rows: Callable[[str], list[tuple]]) -> list[str]:
-    paths = {path.stem: path.relative_to(ROOT) for path in ROOT.glob("tenantfair/sql/*/*.sql")}
-    sources = {name: paths[function.file] for name, function in manifest.functions().items()}
+    shipped = {name: function.body for name, function in manifest.functions().items()}
     parts = []
     for (
         name,
@@ -206,15 +209,14 @@ def _functions(rows: Callable[[str], list[tuple]]) -> list[str]:
             "SECURITY DEFINER" if definer else "SECURITY INVOKER",
         ]
         lines = [
-            f"-- From {sources.get(name, 'no current file')}",
             *(f"-- {line}" for line in (comment or "").splitlines()),
             f"CREATE {'PROCEDURE' if kind == 'p' else 'FUNCTION'} {name}({_wrapped(arguments)})",
             f"    RETURNS {_wrapped(result)}",
             f"    {' '.join(words)}",
             *(f"    SET {setting}" for setting in sorted(config or ())),
-            f"AS $${body}$$;",
+            *([] if body == shipped.get(name) else [f"AS $${body}$$"]),
         ]
-        parts.append("\n".join(lines))
+        parts.append("\n".join(lines) + ";")
     return parts
 
 

@@ -1,0 +1,80 @@
+-- The runs that one visit would like to start, in the order in which it wants them. None is locked yet.
+
+-- All candidates of one tenant: admitted runs, then at most p_queued runs of the queue.
+--
+-- Among admitted runs, poison comes first and then the oldest; at a demand of one the preferred class comes before
+-- both. At a higher demand the heads of the two classes, ready and expired, lead. There are eight admitted
+-- candidates more than the share, in case other sessions hold some of them. They are chosen among the oldest of
+-- each class, so that a deep debt costs no more than a small one.
+CREATE OR REPLACE FUNCTION tenantfair_tenant_candidates(
+    p_tenant tenantfair_partition, p_partition tid, p_policy tenantfair_policy, p_request tenantfair_request,
+    p_share integer, p_queued integer
+)
+    RETURNS SETOF tenantfair_candidate
+    LANGUAGE plpgsql
+    STABLE
+AS $tenantfair_tenant_candidates$
+BEGIN
+    RETURN QUERY
+    WITH queued AS (
+        SELECT * FROM tenantfair_queued_candidates(p_tenant, p_partition, p_policy, p_request, p_queued)
+    ),
+    admitted AS NOT MATERIALIZED (
+        SELECT * FROM tenantfair_restartable(p_tenant.scope_key, p_request.now, p_request.expired_before) AS run
+        WHERE NOT p_tenant.paused AND NOT p_policy.paused_queues ? run.queue_name
+            AND coalesce(run.queue_name = ANY (p_request.queues), NOT p_policy.queue_limits ? run.queue_name)
+    ),
+    candidate AS (
+        SELECT
+            run.id, run.version, run.work_class, run.eligible_at,
+            run.claim_attempts >= p_request.max_attempts AS is_poison,
+            NULL::integer AS room,
+            row_number() OVER (ORDER BY run.eligible_at, run.id) AS place
+        FROM (
+            (SELECT * FROM admitted WHERE work_class = 'admitted_ready' ORDER BY eligible_at, id LIMIT p_share + 64)
+            UNION ALL
+            (SELECT * FROM admitted WHERE work_class = 'expired' ORDER BY eligible_at, id LIMIT p_share + 64)
+        ) AS run
+        UNION ALL
+        SELECT id, version, work_class, eligible_at, is_poison, room, row_number() OVER () FROM queued
+    )
+    SELECT id, version, p_partition, work_class, eligible_at, is_poison, room
+    FROM candidate
+    ORDER BY
+        p_request.demand > 1
+            AND 1 = row_number() OVER (PARTITION BY work_class = 'expired' ORDER BY work_class = 'queued_ready', place)
+            DESC,
+        work_class = 'queued_ready',
+        p_request.demand = 1 AND (work_class = 'expired') = (p_request.preference = 'expired') DESC NULLS LAST,
+        is_poison AND work_class <> 'queued_ready' DESC,
+        place
+    LIMIT p_share + 8;
+END
+$tenantfair_tenant_candidates$;
+
+-- The head of a tenant's queue, as far as the tenant may admit runs and p_share goes. One run more is read, so that
+-- a tenant with nothing left is parked at once and not at its next visit.
+CREATE OR REPLACE FUNCTION tenantfair_queued_candidates(
+    p_tenant tenantfair_partition, p_partition tid, p_policy tenantfair_policy, p_request tenantfair_request,
+    p_share integer
+)
+    RETURNS SETOF tenantfair_candidate
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_queued_candidates$
+    SELECT head.id, head.version, p_partition, 'queued_ready', head.eligible_at, head.is_poison, cardinality(queue.heads)
+    FROM tenantfair_admissible_head(p_tenant, p_policy, p_request, p_share + 1, '-infinity') AS queue
+    CROSS JOIN unnest(queue.heads[:p_share]) AS head
+$tenantfair_queued_candidates$;
+
+-- A run that a visit would like to start, as read before it is locked.
+CREATE TYPE tenantfair_candidate AS (
+    id          bigint,
+    version     tid,
+    partition   tid,
+    work_class  text,
+    eligible_at timestamptz,
+    is_poison   boolean,
+    -- After this many queued runs the visit has no more to admit.
+    room        integer
+);

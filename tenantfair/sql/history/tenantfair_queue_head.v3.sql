@@ -1,0 +1,38 @@
+-- The first p_limit due runs, in order, of those that the request's queues and the queues' own limits allow.
+CREATE OR REPLACE FUNCTION tenantfair_queue_head(
+    p_scope text, p_policy tenantfair_policy, p_request tenantfair_request, p_limit integer
+)
+    RETURNS TABLE (id bigint, version tid, wake_at timestamptz, is_poison boolean)
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_queue_head$
+    SELECT head.id, head.version, head.wake_at, head.claim_attempts >= p_request.max_attempts
+    FROM (
+        SELECT
+            run.*,
+            lane.priority,
+            lane.room,
+            row_number() OVER (
+                PARTITION BY lane.queue_name ORDER BY lane.priority DESC, run.wake_at, run.id ROWS CURRENT ROW
+            ) AS place_in_queue
+        FROM (
+            SELECT lane.*, tenantfair_queue_room(p_scope, lane.queue_name, p_policy) AS room
+            FROM tenantfair_lane_heads(p_scope) AS lane
+            WHERE lane.wake_at <= p_request.now
+                AND coalesce(lane.queue_name = ANY (p_request.queues), NOT p_policy.queue_limits ? lane.queue_name)
+            OFFSET 0
+        ) AS lane
+        CROSS JOIN LATERAL (
+            SELECT run.id, run.ctid AS version, run.wake_at, run.claim_attempts FROM tenantfair_run AS run
+            WHERE run.scope_key = p_scope AND run.queue_name = lane.queue_name AND run.priority = lane.priority
+                AND run.wake_at <= p_request.now AND num_nulls(run.tenant_admitted_at) = 1
+                -- Skips the dead entries that finding the lane has read.
+                AND (run.wake_at, run.id) >= (lane.wake_at, lane.id)
+            ORDER BY run.wake_at, run.id
+            LIMIT least(p_limit, lane.room)
+        ) AS run
+    ) AS head
+    WHERE head.place_in_queue <= head.room
+    ORDER BY head.priority DESC, head.wake_at, head.id
+    LIMIT p_limit
+$tenantfair_queue_head$;

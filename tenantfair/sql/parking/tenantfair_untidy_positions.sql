@@ -1,0 +1,27 @@
+-- The positions that a call parks before it lends, because it may never visit a borrower: those with 64 nudges, and
+-- those with a nudge for a tenant that now takes its turn elsewhere and may be below its share.
+CREATE OR REPLACE FUNCTION tenantfair_untidy_positions()
+    RETURNS bigint[]
+    LANGUAGE plpgsql
+    STABLE
+AS $tenantfair_untidy_positions$
+BEGIN
+    RETURN ARRAY (
+        SELECT ring.ring_position
+        -- Writes nudge every queue, so theirs are the nudges that an empty set of queues sees.
+        FROM tenantfair_ring(0, tenantfair_lap_end(), '{}') AS ring
+        CROSS JOIN LATERAL (
+            SELECT count(*) AS nudges, array_agg(DISTINCT scope_key) AS scopes
+            FROM (
+                SELECT scope_key FROM tenantfair_nudge
+                WHERE era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(era) = 0 AND ring_position = ring.ring_position
+                LIMIT 64
+            ) AS nudge
+        ) AS named
+        WHERE named.nudges = 64 OR EXISTS (
+            SELECT FROM unnest(named.scopes) AS tenant (scope_key)
+            WHERE ring.ring_position <> (SELECT turn.ring_position FROM tenantfair_turn_of(tenant.scope_key) AS turn)
+        )
+    );
+END
+$tenantfair_untidy_positions$;

@@ -1,0 +1,46 @@
+-- A limit of the domain changed: nudges the tenants that a limit holds back. No claim can be parking one now, because
+-- this transaction holds the policy row. A switch of the mode nudges every tenant, since legacy claims drop nudges.
+CREATE OR REPLACE FUNCTION tenantfair_policy_changed()
+    RETURNS trigger
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+AS $tenantfair_policy_changed$
+BEGIN
+    IF TG_RELID <> 'tenantfair_policy'::regclass::oid THEN
+        RAISE EXCEPTION '% fires for tenantfair_policy alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    IF NEW.share NOT IN ('starts', 'slots')
+        OR NEW.lease_recovery NOT IN ('automatic', 'manual')
+        OR NOT tenantfair_rate_is_well_formed(NEW.rate, NEW.rate_micros, NEW.burst)
+        OR jsonb_typeof(NEW.paused_queues) <> 'array'
+        OR jsonb_typeof(NEW.queue_caps) <> 'object'
+        OR NEW.queue_caps @? 'strict $.* ? (@.type() != "number" || @ < 1 || @ > 2147483647)'::jsonpath
+    THEN
+        RAISE EXCEPTION 'the share, the lease recovery, the default rate, the paused queues or the queue caps are not valid'
+            USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_policy_options', TABLE = 'tenantfair_policy';
+    END IF;
+    -- As text: an operator for varchar that another role creates in this schema would run as the owner.
+    IF NEW.admission_mode::text = 'tenant_fair' AND OLD.admission_mode::text IS DISTINCT FROM 'tenant_fair' THEN
+        INSERT INTO tenantfair_nudge (ring_position, scope_key)
+        SELECT turn.ring_position, ring.scope_key FROM tenantfair_schedule AS ring
+        CROSS JOIN tenantfair_turn_of(ring.scope_key) AS turn
+        WHERE ring.in_ring;
+        PERFORM tenantfair_enlist(ring.scope_key) FROM tenantfair_schedule AS ring WHERE ring.in_ring;
+    ELSIF (NEW.max_active, NEW.rate_micros, NEW.burst, NEW.paused_queues, NEW.queue_caps)
+        IS DISTINCT FROM (OLD.max_active, OLD.rate_micros, OLD.burst, OLD.paused_queues, OLD.queue_caps)
+    THEN
+        INSERT INTO tenantfair_nudge (ring_position, scope_key)
+        SELECT ring_position, scope_key FROM tenantfair_alarm WHERE is_limited;
+        PERFORM tenantfair_enlist(scope_key) FROM tenantfair_roster WHERE reason IS NOT NULL GROUP BY scope_key;
+    END IF;
+    RETURN NULL;
+END
+$tenantfair_policy_changed$;
+
+CREATE OR REPLACE TRIGGER tenantfair_policy_changed
+    AFTER INSERT OR UPDATE OF
+        admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps, lease_recovery
+    ON tenantfair_policy
+    FOR EACH ROW
+    EXECUTE FUNCTION tenantfair_policy_changed();

@@ -1,7 +1,7 @@
 # Needs python3 (3.11 or newer) with pip, and make. Everything else comes into .venv at first use.
 
 .DEFAULT_GOAL := help
-.PHONY: help test test-long test-variants test-oldest test-last-release release-check lint types docs pictures demo admin proof soak mutants sql test-matrix test-celery test-products bench bench-peers clean rebuild
+.PHONY: help test test-long test-variants test-oldest test-last-release release-check lint types docs reference pictures demo admin proof soak mutants sql test-matrix test-celery test-products bench bench-peers clean rebuild
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -74,6 +74,9 @@ types: $(VENV)/.types ## Check the types with mypy
 
 docs: $(VENV)/.docs ## Build the documentation site into build/docs (SERVE=1: serve it)
 	@$(PY) -m mkdocs $(if $(SERVE),serve,build) $(ARGS)
+
+reference: $(VENV)/.lint ## Write the manual's signatures and its tables of checks, findings and metrics
+	@$(PY) -m tests.docs.reference
 
 pictures: $(VENV)/.browser ## Take the pictures of the admin in docs/pictures (needs Chromium)
 	@$(PY) -m tests.admin.browser.pictures $(ARGS)

@@ -1,6 +1,7 @@
-"""Writes the signatures of the Python reference from the source: `python -m tests.docs.signatures`.
+"""Writes the manual's signatures, and its tables of checks, findings and metrics: `make reference`.
 
 A block lists its functions in the comment above it: `<!-- no-test: signatures in runs: get, wait -->`.
+A table follows the comment `<!-- make reference: NAME -->`, and its header is written by hand.
 """
 
 import ast
@@ -10,6 +11,7 @@ import re
 import subprocess
 import sys
 import textwrap
+from collections.abc import Iterable
 from pkgutil import resolve_name
 
 import django
@@ -20,6 +22,7 @@ PAGE = DOCS / "reference/python.md"
 BLOCK = re.compile(
     r"(?P<head><!-- no-test: signatures in (?P<owner>\S+): (?P<names>[^>]+) -->\n```pyi\n)(?P<text>[^`]*)"
 )
+TABLE = re.compile(r"(?P<head><!-- make reference: (?P<name>.+) -->\n\n(?:\|.*\n){2})(?P<text>(?:\|.*\n)*)")
 # The page describes these once, for all functions.
 _COMMON = {"using", "expected_version"}
 
@@ -47,9 +50,49 @@ def _stub(source: str) -> str:
     return f"{ast.unparse(node)}\n"
 
 
+def tables() -> dict[str, str]:
+    """Return the rows of each table, as Markdown, by its name."""
+    from tenantfair import certify, checks, doctor
+    from tenantfair.metrics.families import FAMILIES, HISTOGRAMS
+    from tenantfair.monitoring.prometheus import GAUGES, WANTED
+
+    return {
+        "checks": _rows((each.id, each.meaning, each.hint) for each in checks.CHECKS.values()),
+        "findings": _rows(
+            (each.id, each.severity.value, each.meaning, each.remedy) for each in doctor.KINDS.values()
+        ),
+        "rules": _rows((each.name.lower(), each.value) for each in certify.Rule),
+        "gauges": _rows((each.name, _listed(each.labels), each.help) for each in (*GAUGES, WANTED)),
+        "counters": _rows(
+            (
+                each.name,
+                "; ".join(f"`{label}`: {_listed(values)}" for label, values in each.labels.items()),
+                each.help,
+            )
+            for each in FAMILIES
+        ),
+        "histograms": _rows((each.name, each.help) for each in HISTOGRAMS),
+    }
+
+
+def _rows(rows: Iterable[tuple[str, ...]]) -> str:
+    escaped = ([cell.replace("|", r"\|") for cell in row] for row in rows)
+    return "".join(f"| `{name}` | {' | '.join(cells)} |\n" for name, *cells in escaped)
+
+
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
+
+
 if __name__ == "__main__":
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "example_project.settings")
     django.setup()
+    for page in DOCS.rglob("*.md"):
+        text, found = TABLE.subn(
+            lambda table: table["head"] + tables()[table["name"]], page.read_text(encoding="utf-8")
+        )
+        if found:
+            page.write_text(text, encoding="utf-8")
     text = BLOCK.sub(lambda block: block["head"] + signatures(block), PAGE.read_text(encoding="utf-8"))
     PAGE.write_text(text, encoding="utf-8")
     subprocess.run([sys.executable, "-m", "ruff", "format", PAGE], check=True)

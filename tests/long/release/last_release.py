@@ -26,6 +26,7 @@ LEFT_OUT = (
     "tests/conventions/test_import_direction.py",
     "tests/docs/test_architecture.py",
     "tests/docs/test_pages.py",
+    "tests/docs/test_reference.py",
     "tests/docs/test_signatures.py",
 )
 
@@ -48,8 +49,9 @@ def check_out(folder):
     subprocess.run(["git", "-C", folder, "checkout", "--quiet", COMMITS[LAST_RELEASE]], check=True)
     shutil.rmtree(folder / "tenantfair")
     shutil.copytree(ROOT / "tenantfair", folder / "tenantfair", ignore=shutil.ignore_patterns("__pycache__"))
-    # Its tests of migrations compare their result with this snapshot.
-    shutil.copy(ROOT / "tests/sql/schema.sql", folder / "tests/sql")
+    # Its tests of migrations compare their result with today's snapshot, and so need today's format.
+    for name in ("tests/sql/schema.sql", "tests/support/db/snapshot.py"):
+        shutil.copy(ROOT / name, folder / name)
     for path in (folder / "tests").rglob("*.py"):
         text = path.read_text()
         for old, new in RENAMED.items():

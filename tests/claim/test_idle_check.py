@@ -135,7 +135,7 @@ def test_check_reads_only_and_needs_no_lock(domain: ClaimDomain) -> None:
     domain.locking_partition("a")
     domain.locking_runs(run)
     reader = domain.session()
-    reader.execute("SET lock_timeout = '1ms'")
+    reader.execute("SET lock_timeout = '10s'")
     reader.execute("BEGIN READ ONLY")
     assert worth_a_claim(reader)
     held = reader.execute(

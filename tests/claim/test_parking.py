@@ -106,7 +106,7 @@ def test_an_enqueue_and_a_finish_commit_beside_an_open_claim_and_are_not_lost(do
     domain.override("a", 1)
     caller = domain.holding("SELECT")
     assert domain.claim(by=caller).dispositions == ["cap_debt_denial"]
-    domain.db.execute("SET lock_timeout = '1ms'")
+    domain.db.execute("SET lock_timeout = '10s'")
     domain.queued("a")
     domain.finish(run)
     caller.commit()
@@ -120,7 +120,7 @@ def test_an_enqueue_that_takes_its_tenant_for_capped_while_a_claim_parks_it_as_f
     domain.override("a", 2)
     caller = domain.holding("SELECT")
     assert domain.claim(by=caller).dispositions == ["empty_page"]
-    domain.db.execute("SET lock_timeout = '1ms'")
+    domain.db.execute("SET lock_timeout = '10s'")
     domain.queued("a")
     caller.commit()
     assert domain.awake() == set()

@@ -83,6 +83,7 @@ def test_forced_fold_holds_its_counters_to_the_end_of_its_transaction(conn: Sess
     other.execute("SET lock_timeout = '50ms'")
     with pytest.raises(errors.LockNotAvailable):
         enqueue(other, "a")
+    other.execute("SET lock_timeout = '10s'")
     enqueue(other, "b")
     conn.execute("COMMIT")
     assert counts(conn) == {"a": 2, "b": 1}

@@ -12,10 +12,20 @@ MUTANTS = (
     Mutant(
         "heartbeat-loss",
         "A heartbeat that finds a lease lost tells the task.",
-        PythonFunction(
-            "tenantfair.worker.services.heartbeat.Heartbeat._extend", "self._leases.lose(held)", "False"
-        ),
+        PythonFunction("tenantfair.worker.losses.mark", "filter(context.leases.lose, lost)", "lost"),
         "worker/services/test_heartbeat.py::test_a_lost_lease_is_marked_once_and_renewed_no_more",
+    ),
+    Mutant(
+        "cancel-grace",
+        "Only a cancelled run gets the grace, and not one that starts again elsewhere.",
+        PythonFunction("tenantfair.worker.losses.mark", "held.lease.run_id not in others", "True"),
+        "worker/test_losses.py::test_there_is_no_grace_for_a_run_that_starts_again_or_without_the_setting[1h-interrupt]",
+    ),
+    Mutant(
+        "cancel-reserve",
+        "Cancelled tasks do not fill the reserve.",
+        PythonFunction("tenantfair.worker.losses.note_cancels", "check(context, own)", "pass"),
+        "worker/test_losses.py::test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_does[acme-True]",
     ),
     Mutant(
         "progress-sweep",

@@ -10,8 +10,8 @@ _MOST_LINES = 150
 _BEGAN = pytest.StashKey[float]()
 _END_TRANSACTIONS = """
     SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-    WHERE starts_with(datname, %s) AND backend_type = 'client backend' AND xact_start IS NOT NULL
-        AND pid <> ALL (%s::integer[])
+    WHERE datname = current_database() AND backend_type = 'client backend' AND xact_start IS NOT NULL
+        AND pid <> pg_backend_pid() AND pid <> ALL (%s::integer[])
 """
 
 
@@ -44,5 +44,8 @@ def _end_other_transactions():
     own = [
         each.info.backend_pid for each in sessions if isinstance(each, psycopg.Connection) and not each.closed
     ]
-    with suppress(psycopg.Error), psycopg.connect(os.environ["DATABASE_URL"], connect_timeout=10) as server:
-        server.execute(_END_TRANSACTIONS, [database, own])
+    with (
+        suppress(psycopg.Error),
+        psycopg.connect(os.environ["DATABASE_URL"], dbname=database, connect_timeout=10) as server,
+    ):
+        server.execute(_END_TRANSACTIONS, [own])

@@ -97,6 +97,7 @@ class Settings:
     admin_schemas: tuple[str, ...] | None = None
     share: Share = "starts"
     reserve: int | Literal["auto"] | None = None
+    reserve_process: bool = False
     default_rate: str | None = None
     default_burst: int | None = None
     default_max_backlog: int | None = None
@@ -496,6 +497,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "QUEUE_LIMITS": _queue_limits,
     "CONCURRENCY": partial(_integer, 1, 1000),
     "RESERVE": _reserve,
+    "RESERVE_PROCESS": _boolean,
     "LEASE_SECONDS": _lease,
     "MAX_ATTEMPTS": partial(_integer, 1, 32_767),
     "RETRY_LIMIT": partial(_integer, 0, 32_767),

@@ -247,7 +247,9 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
 
     @admin.display(description=gettext_lazy("threads busy"))
     def load(self, worker: WorkerStatus) -> str:
-        return _("%(busy)d of %(threads)d") % {"busy": worker.busy, "threads": worker.threads}
+        is_reserve = worker.reserve == worker.threads
+        text = _("%(busy)d of %(threads)d (reserve)") if is_reserve else _("%(busy)d of %(threads)d")
+        return text % {"busy": worker.busy, "threads": worker.threads}
 
     @admin.display(description=gettext_lazy("running"))
     def longest_runs(self, worker: Any) -> SafeString | None:

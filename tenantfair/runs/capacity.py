@@ -25,6 +25,7 @@ class WorkerLoad(NamedTuple):
     borrowers: frozenset[str] = frozenset()
     # Its queues with a rate. The claim may keep a further thread from borrowers for each one's next token.
     rated_queues: int = 0
+    worker_id: str = ""
 
     @property
     def kept(self) -> int:
@@ -79,10 +80,11 @@ def read_capacity(using: str | None = None) -> Capacity:
     workers = WorkerStatus.objects.using(databases.get(using).alias).claiming()
     limits = Subquery(Policy.objects.filter(pk=1, share="slots").values("queue_limits"))
     loads = []
-    for names, threads, busy, reserve, limited in workers.values_list(
-        "queues", "threads", "busy", "reserve", limits
+    for worker_id, names, threads, busy, reserve, limited in workers.values_list(
+        "worker_id", "queues", "threads", "busy", "reserve", limits
     ):
         queues = None if names is None else frozenset(names)
         rated = {name for name, limit in (limited or {}).items() if "rate" in limit}
-        loads.append(WorkerLoad(queues, threads, busy, reserve, rated_queues=len(rated & (queues or rated))))
+        count = len(rated & (queues or rated))
+        loads.append(WorkerLoad(queues, threads, busy, reserve, rated_queues=count, worker_id=worker_id))
     return Capacity(tuple(loads))

@@ -285,6 +285,7 @@ def _explanation(facts: dict[str, Any], subject: Literal["run", "tenant"], capac
         subject=subject,
         **facts | {"reason": reason},
         held_by_reserve=reason == "workers_full" and capacity.cause(facts["queue"]) != reason,
+        reserve_workers=tuple(sorted(each.worker_id for each in serving if each.reserve == each.threads)),
         ahead_is_exact=facts["ahead"] != AHEAD_LIMIT,
         workers=len(serving),
         threads=sum(worker.threads for worker in serving),

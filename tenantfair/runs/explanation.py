@@ -87,6 +87,8 @@ class Explanation:
     resumes_at: datetime | None = None
     # Whether every run of the busy workers has been running for over a minute.
     has_long_runs: bool = False
+    # The ids of the queue's workers that have only reserved threads. No sentence names them: they show hosts.
+    reserve_workers: tuple[str, ...] = ()
 
     @property
     def sentence(self) -> str:

@@ -8,10 +8,11 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
 from tenantfair.conf import Pool, Settings, Share
 from tenantfair.telemetry.logs import EventLog, naming_database
+from tenantfair.worker.system.reserve_board import ReserveBoard
 
 logger = logging.getLogger("tenantfair.worker")
 
@@ -63,6 +64,9 @@ class WorkerConfig:
     process_max_tasks: int | None = None
     # Whether a change of code restarts the worker.
     reloads: bool = False
+    # Both are set if the command's reserve has a process of its own.
+    part: Literal["lender", "reserve"] | None = None
+    board: ReserveBoard | None = None
 
     @property
     def has_supervisor(self) -> bool:

@@ -6,14 +6,17 @@ import math
 import threading
 import time
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from django.db import Error, InterfaceError, OperationalError
 
 from tenantfair import policy, schema
+from tenantfair.conf import Share
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
 from tenantfair.jitter import jittered
+from tenantfair.models import Policy
 from tenantfair.policy.aside import Lane
 from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.isolating import suspect_orphans
@@ -23,6 +26,7 @@ from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections import WorkerConnections
 from tenantfair.worker.limits import Limits
 from tenantfair.worker.pool import ThreadPool, ThreadShare
+from tenantfair.worker.system.reserve_board import ReserveBoard, ReserveState
 from tenantfair.worker.system.signals import StopRequests
 from tenantfair.worker.waiting import Wakeup, backoff, is_logged
 
@@ -47,7 +51,9 @@ class DatabaseState:
         # Where claims have met a paused task. The dispatcher adds, and the maintenance thread takes.
         self.paused_lanes: set[Lane] = set()
         self.threads = ThreadShare(pool, self.dispatcher_wakeup)
-        self.threads.kept = config.reserve_under(config.settings.share)
+        self._follow(config.settings.share)
+        # Whether this is a lender, and one of its queues has a rate.
+        self.shares_rate = False
         self.limits = Limits(config)
         # The length of the domain's leases, which other workers' settings may decide.
         self.lease_seconds = config.settings.lease_seconds
@@ -91,6 +97,7 @@ class DatabaseState:
             self._verify_schema()
             self.limits.write(may_go_back=is_start and not self.has_met_outage)
             self._read_policy()
+            self._read_rates()
             if is_start:
                 preflight.check_rights(config)
                 check_maintenance_rights(config)
@@ -113,11 +120,23 @@ class DatabaseState:
             self._read_policy()
         if values is not None and values[0] == settings_digest(self.config.settings):
             self._settled = values
+        self._read_rates()
 
     def _read_policy(self) -> None:
         in_force = policy.get_default(using=self.config.using)
         self.lease_seconds = in_force.lease_seconds
-        self.threads.kept = self.config.reserve_under(in_force.share)
+        self._follow(in_force.share)
+
+    def _follow(self, share: Share) -> None:
+        config = self.config
+        self.threads.kept = config.reserve_under(share)
+        self.threads.board = config.board if config.part == "lender" and share == "slots" else None
+
+    def _read_rates(self) -> None:
+        if self.config.part != "lender":
+            return
+        limits = Policy.objects.using(self.config.using).values_list("queue_limits", flat=True).first() or {}
+        self.shares_rate = any("rate" in limits.get(name, ()) for name in self.config.queues or limits)
 
     def _verify_schema(self) -> None:
         # Read first, so that a migration that commits meanwhile is noticed the next time.
@@ -155,6 +174,15 @@ class Databases:
         self._boots_abandoned = threading.Event()
         self._idle_lock = threading.Lock()
         self._maintained_at = -math.inf
+        if config.board and config.part == "reserve":
+            self.pool.last_stored = time.monotonic()  # its predecessor's runs may have been given back
+            self.pool.on_change = partial(self._tell_lenders, config.board)
+
+    def _tell_lenders(self, board: ReserveBoard) -> None:
+        is_idle = all(state.threads.is_idle or state.is_away for state in self.states.values())
+        if is_stopped := self.is_stopped:
+            self.pool.on_change = lambda: None  # the board now belongs to its successor
+        board.write(ReserveState(is_idle and not is_stopped, self.pool.last_stored))
 
     # Booting
 
@@ -269,6 +297,11 @@ class Databases:
             if self.is_stopped or self.is_busy:
                 return
             last_start = self.pool.last_start
+            if board := self._config.board:
+                # The lenders wait for the reserve's runs, and the supervisor ends the reserve after them.
+                if self._config.part == "reserve" or not (reserve := board.read()).is_idle:
+                    return
+                last_start = max(last_start, reserve.stored_at)
             since = max(last_start, self._maintained_at)
             served = [state for state in self.states.values() if state.is_served]
             unchecked = {alias: state for alias, state in self.states.items() if state.idle_at <= since}

@@ -21,10 +21,11 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
+from tenantfair.worker.system.reserve_board import ReserveBoard
 from tenantfair.worker.waiting import Wakeup
 
 # A reservation lasts twice as long as the last claim took, within these bounds.
@@ -45,7 +46,9 @@ class ThreadPool:
         # Those of them that cannot be used now, because they have no task process.
         self.withheld = 0
         self.tasks_left = limit
-        self.last_start = self.last_end = -math.inf
+        self.last_start = self.last_end = self.last_stored = -math.inf
+        # Called with the lock held.
+        self.on_change: Callable[[], None] = lambda: None
         self._lock = threading.Lock()
         # Threads that are taken, but not yet counted against the limit.
         self._starting = 0
@@ -65,12 +68,18 @@ class ThreadPool:
             with self._changing():
                 self.withheld = count
 
+    def announce(self) -> None:
+        """Call `on_change`, although the pool itself has not changed."""
+        with self._lock:
+            self.on_change()
+
     @contextmanager
     def _changing(self, *, caller: ThreadShare | None = None) -> Iterator[None]:
         """Hold the lock for a change, give all unreserved threads to the line, and wake all but `caller`."""
         with self._lock:
             yield
             served = self._serve_by_load() if self.shares_slots else self._serve_line()
+            self.on_change()
         for share in served:
             if share is not caller:
                 share.wakeup.request()
@@ -147,7 +156,9 @@ class ThreadShare:
         # Whether the last `reserve()` got threads that are not released yet, and whether it joined the line.
         self.is_claiming = self.is_waiting = False
         # The size of the worker's reserve, and how many threads of the reservation are not part of it.
-        self.kept = self.lendable = 0
+        self._kept = self.lendable = 0
+        # Set while the reserve is in another process.
+        self.board: ReserveBoard | None = None
         # Set by the dispatcher if only the reserve may have kept its last claim from granting more.
         self.wants_loan = False
         # Leases with an outcome to store: those that still count as a thread, and those that do not.
@@ -161,6 +172,24 @@ class ThreadShare:
         self._recent_tenants: deque[Hashable] = deque(maxlen=pool.size)
         self._reserved_at = 0.0
         self._patience = _SHORTEST_RESERVATION
+
+    @property
+    def kept(self) -> int:
+        """How many threads are not lent now."""
+        if (board := self.board) is None:
+            return self._kept
+        # N tenants must not fill a reserve of N and borrow all the rest. So the last thread is lent only
+        # while some tenant has a run here and none there.
+        return 0 if self.pool.is_busy and board.read().is_idle else 1
+
+    @kept.setter
+    def kept(self, count: int) -> None:
+        self._kept = count
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether there is no claim, no task and no outcome to store. Read it in the pool's `on_change`."""
+        return not (self.is_claiming or self.running or self._settling or self._deferred)
 
     @property
     def free(self) -> int:
@@ -313,6 +342,7 @@ class ThreadShare:
         """Stop counting leases whose outcomes are stored or dropped."""
         pool = self.pool
         with pool._changing():
+            pool.last_stored = time.monotonic()
             self._settling.difference_update(leases)
             self._deferred.difference_update(leases)
             if [lease for lease in leases if pool._waiting.pop(lease, None) is not None]:

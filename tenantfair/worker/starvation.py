@@ -11,6 +11,8 @@ from tenantfair.worker.config import WorkerConfig
 
 def warning(config: WorkerConfig) -> str | None:
     """Return a warning if the worker is too small for a reserve, or if caps or weights defeat it."""
+    if config.part == "lender":
+        return None  # the reserve starts later, and so sees the threads of both
     database = Database(config.using)
     if not config.settings.has_tenants or not (rows := database.rows("largest_tenant")):
         return None

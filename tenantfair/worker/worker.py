@@ -27,7 +27,7 @@ from tenantfair.execution.sessions import pools
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.runs import Outcome
 from tenantfair.telemetry.failures import skip_unread_framework_records
-from tenantfair.worker import preflight
+from tenantfair.worker import preflight, splitting
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.runtime import Runtime
@@ -100,6 +100,7 @@ class Worker:
         pool: Pool = "threads",
         process_max_tasks: int | None = None,
         reloads: bool = False,
+        place: splitting.Place | None = None,
     ) -> None:
         preflight.require_posix()
         settings = get_settings()
@@ -139,7 +140,8 @@ class Worker:
             process_max_tasks=process_max_tasks,
             reloads=reloads,
         )
-        self.config = preflight.limit_to_pools(config)
+        self._whole = preflight.limit_to_pools(config)
+        self.config = splitting.part_of(self._whole, place) if place else self._whole
         self._has_drain_timeout = drain_timeout is not None or "DRAIN_TIMEOUT" not in settings.automatic
         # Set once `run()` has ended.
         self.finished = threading.Event()
@@ -186,7 +188,7 @@ class Worker:
             preflight.check_retention(self.config)
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)
-            preflight.check_reserve(self.config)
+            preflight.check_reserve(self._whole)
             preflight.check_task_processes(self.config)
             skip_unread_framework_records()
             serving = self.lifecycle.serving(self.config.pool, self.config.concurrency, self.config.queues)
@@ -210,6 +212,10 @@ class Worker:
             self._databases.retire()
         else:
             self._requests.pass_on(1)
+
+    def stop_claiming(self) -> None:
+        """End once the running tasks have ended, however long they take."""
+        self._databases.stop_claiming()
 
     def isolate_with(self, launcher: Launcher) -> None:
         """Let runs execute in the task processes of `launcher`. Call it before `run()`."""
@@ -298,7 +304,8 @@ class Worker:
             self._runtimes = [*self._runtimes, runtime]
             runtime.start()
             queues = f" for the queues {', '.join(config.queues)}" if config.queues else ""
-            message, alias = f"Worker %s started on %r with %d {config.pool}%s", state.config.using
+            unit = "reserved threads" if config.part == "reserve" else config.pool
+            message, alias = f"Worker %s started on %r with %d {unit}%s", state.config.using
             with config.naming_database(alias):
                 self._log.info("worker_started", message, config.worker_id, alias, config.concurrency, queues)
 
@@ -308,6 +315,7 @@ class Worker:
             runtime.supervise()
         if self._runtimes:
             self._executor.isolator.tend(is_draining=self._is_draining)
+        self._databases.pool.announce()
         if config.until_idle and config.has_several:
             # No dispatcher notices when the last database to wait for begins to count as away.
             self._databases.stop_if_all_idle()

@@ -131,3 +131,10 @@ def test_limited_staff_see_their_own_runs_and_no_count_of_others(busy):
             assert hidden not in text
     drain(client, busy, post="yes")
     assert WorkerStatus.objects.get().drain_requested_at is None
+
+
+@pytest.mark.parametrize("reserve", [9, 10])
+def test_a_worker_with_only_reserved_threads_is_marked(admin_client, reserve):
+    worker_status(threads=10, busy=1, reserve=reserve)
+
+    assert ("1 of 10 (reserve)" in admin_client.get(URL).text) == (reserve == 10)

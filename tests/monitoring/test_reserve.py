@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import pytest
+from django.core.management import call_command
 from django.utils import timezone
 
 from tenantfair import doctor, monitoring, policy, runs
@@ -51,6 +52,17 @@ def test_a_thread_that_may_be_kept_for_a_token_is_no_stall():
     assert stalled() == ([("acme", "awaiting_turn")], True)
     policy.limit_queue("llm", rate="2/m")
     assert stalled() == ([], False)
+
+
+def test_a_reserve_in_a_process_of_its_own_is_named_and_is_no_stall(held_back, capsys):
+    WorkerStatus.objects.update(worker_id="w-reserve", threads=2, reserve=2, busy=0)
+    report_worker(threads=3, busy=3)
+
+    why = runs.explain(held_back)
+    call_command("tenantfair_explain", str(held_back))
+
+    assert (why.held_by_reserve, why.reserve_workers, stalled()) == (True, ("w-reserve",), ([], False))
+    assert "w-reserve" in capsys.readouterr().out
 
 
 def test_the_explanation_names_the_reserve(held_back):

@@ -24,6 +24,7 @@ from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.services.executor import Executor
+from tenantfair.worker.splitting import Place, part_of
 from tenantfair.worker.system.signals import StopRequests
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 
@@ -62,7 +63,12 @@ def run_until_idle(**options: Any) -> int:
 
 
 def worker_context(
-    *, using: str = "default", threads: int = 1, heartbeat_seconds: float | None = None, **options: Any
+    *,
+    using: str = "default",
+    threads: int = 1,
+    heartbeat_seconds: float | None = None,
+    place: Place | None = None,
+    **options: Any,
 ) -> Context:
     """Return the context of a worker on one database, without a watchdog. `options` go to its config."""
     settings = get_settings()
@@ -78,7 +84,7 @@ def worker_context(
         metrics_address=None,
         **defaults | options,
     )
-    databases = Databases(config, _REQUESTS)
+    databases = Databases(part_of(config, place) if place else config, _REQUESTS)
     return Context(databases, databases.states[using], None)
 
 

@@ -51,6 +51,7 @@ _ROWS = (
     "max_other_starts",
     "workers",
     "threads",
+    "reserve_workers",
     "isolation",
 )
 
@@ -142,6 +143,7 @@ def _table(values: dict[str, Any]) -> str:
         cells["tenant_id"] = None
     if values["held_by"] is not None:
         cells["held_by"] = scope_label(values["held_by"])
+    cells["reserve_workers"] = ", ".join(values["reserve_workers"]) or None
     if not values["ahead_is_exact"]:
         cells["ahead"] = f"{values['ahead']}+"
     rows = [(name.replace("_", " "), cells[name]) for name in _ROWS if cells[name] is not None]

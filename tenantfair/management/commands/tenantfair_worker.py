@@ -26,6 +26,7 @@ from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS, quiet_framework
 from tenantfair.telemetry.logs import own_loggers
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
 from tenantfair.worker.config import logger as worker_logger
+from tenantfair.worker.splitting import Place
 from tenantfair.worker.supervision.children import Settle, Work
 from tenantfair.worker.supervision.reloading import Reloader, is_first_start
 from tenantfair.worker.supervision.settling import Settler
@@ -40,6 +41,7 @@ from tenantfair.worker.system.commands import (
     passes_on_temporary_path,
 )
 from tenantfair.worker.system.exit import exit_into, exit_now
+from tenantfair.worker.system.reserve_board import RESERVE
 from tenantfair.worker.system.spawning import Program, receive_role
 from tenantfair.worker.task_processes import launcher
 from tenantfair.worker.task_processes.messages import ServeForks, Setup
@@ -214,6 +216,9 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
     # `call_command()` passes a keyword on as it is.
     queues = [options["queue"]] if isinstance(options["queue"], str) else options["queue"]
     work = process.role if isinstance(process.role, Work) else None
+    place = None
+    if work and work.board is not None:
+        place = Place(work.board, options["processes"], is_reserve=work.number == RESERVE)
     with exit_codes():
         return Worker(
             using=options["database"],
@@ -237,6 +242,7 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
             pool=options["pool"] or "threads",
             process_max_tasks=options.get("process_max_tasks"),
             reloads=options["reload"],
+            place=place,
         )
 
 

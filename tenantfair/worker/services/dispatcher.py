@@ -50,6 +50,7 @@ from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.executor import Executor
+from tenantfair.worker.system.reserve_board import ReserveState
 from tenantfair.worker.waiting import backoff, is_logged
 
 _LARGEST_DEMAND: Final = 256
@@ -62,6 +63,9 @@ _LONGEST_BACKOFF: Final = 10.0
 # How often a sleeping dispatcher updates its health time.
 _BEAT_SECONDS: Final = 5.0
 _ALARM_SECONDS: Final = 5.0
+# How often a sleeping lender reads the reserve's state, and how often the reserve asks if it may claim again.
+_BOARD_SECONDS: Final = 0.05
+_TOKEN_SECONDS: Final = 0.005
 # Refusals that synchronizing the policy with the settings can fix or explain.
 _POLICY_REASONS: Final = frozenset({"not_initialized", "inactive_engine", "malformed_policy"})
 
@@ -105,6 +109,9 @@ class Dispatcher(Service):
         self._lendable = 0
         # Whether a limited queue waits for a claim whose runs all start at once.
         self._needs_threads = False
+        # For a lender: the board, and the reserve's state before the last claim.
+        self._board = self.config.board if self.config.part == "lender" else None
+        self._seen = ReserveState(is_idle=False, stored_at=0.0)
         self._refused_since: float | None = None
         self._is_alarmed = False
         # Whether the last poll ended in an error, or claims have been refused for long.
@@ -122,13 +129,20 @@ class Dispatcher(Service):
                     self.answered_at = now
                 if wakeup.notified_at is not None:
                     self._again_at = min(self._again_at, wakeup.notified_at + self._hesitation)
-                requested_at = now if wakeup.is_requested else self._again_at
+                requested_at = now if wakeup.is_requested or self._has_reserve_moved() else self._again_at
                 due = min(max(requested_at, self._earliest), self._latest)
                 if now >= due:
                     self._take_requests(now)
                     return True
-                wakeup.changed.wait(min(due - now, _BEAT_SECONDS))
+                wakeup.changed.wait(min(due - now, _BOARD_SECONDS if self._board else _BEAT_SECONDS))
             return False
+
+    def _has_reserve_moved(self) -> bool:
+        """Return whether the reserve has become idle, or has freed a slot that only a loan may fill."""
+        if self._board is None:
+            return False
+        state = self._board.read()
+        return state.is_idle > self._seen.is_idle or state.stored_at != self._seen.stored_at
 
     def _take_requests(self, now: float) -> None:
         """Let the poll that begins `now` answer all requests so far."""
@@ -202,6 +216,12 @@ class Dispatcher(Service):
         """Reserve the threads that the next claim may fill, and return its demand."""
         most = _LARGEST_DEMAND if not self.is_stopping and self._availability.allows_claims else 0
         threads = self._threads
+        if self._board:
+            self._seen = self._board.read()
+        elif (board := self.config.board) and board.is_lenders_turn(self.config.using, time.monotonic()):
+            # The reserve passes borrowers, so it would take their turns at the rate.
+            self._latest = self._due_at = time.monotonic() + _TOKEN_SECONDS
+            most = 0
         if self._is_spreading():
             most = min(most, 1 + threads.running // 2)
         free, ahead = threads.reserve(most), 0 if self._needs_threads else min(self._ahead.demand, most)
@@ -212,7 +232,8 @@ class Dispatcher(Service):
 
     def _is_spreading(self) -> bool:
         """Return whether to claim in small steps, so that one process does not take all the long runs."""
-        return self.config.has_siblings and time.monotonic() - self._threads.pool.last_end > _MORE_SECONDS
+        has_equals = self.config.has_siblings and self.config.part != "reserve"
+        return has_equals and time.monotonic() - self._threads.pool.last_end > _MORE_SECONDS
 
     def _gather_and_reserve(self) -> int:
         """Reserve threads. While more work is expected, first wait for those that are about to be free."""
@@ -234,20 +255,25 @@ class Dispatcher(Service):
         end: tuple[int, int] | None = None
         was_granted = False
         while (demand := self._gather_and_reserve()) > 0:
+            kept = self._threads.kept
             batch, asked_at = self._claim(demand, check_first=check_first)
             self.answered_at = time.monotonic()
             if batch is None:
+                self._announce_token(asked_at)
                 break
             check_first = False
             self._ahead.note_claim(batch.call, self.answered_at - asked_at)
             was_granted = was_granted or batch.call.outcomes > 0
             self._start(batch, asked_at)
+            self._announce_token(asked_at)
             if batch.set_aside:
                 self._clear_lanes(batch)
             if batch.call.outcomes >= demand or batch.set_aside:
                 # The call was filled, or runs of a paused task have given their slots and tokens back.
                 # If threads are free, a new walk begins.
                 end = None
+                continue
+            if self._threads.kept < kept and self._threads.wants_loan:
                 continue
             if end is None:
                 laps, cursor = batch.call.before
@@ -293,6 +319,11 @@ class Dispatcher(Service):
         is_filled = batch.call.outcomes >= (self._lendable or demand)
         self._more_until = time.monotonic() + _MORE_SECONDS if is_filled else 0.0
         return batch, asked_at
+
+    def _announce_token(self, asked_at: float) -> None:
+        if (board := self._threads.board) and self.context.state.shares_rate:
+            due_at = self._due_at if self._threads.can_lend else math.inf
+            board.expect_token(self.config.using, due_at, asked_at=asked_at)
 
     def _clear_lanes(self, batch: ClaimBatch) -> None:
         """Have the paused runs behind those that a claim has met set aside in bulk, and not one by one."""

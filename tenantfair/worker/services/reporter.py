@@ -131,7 +131,8 @@ class Reporter(Service):
             queues=None if config.queues is None else list(config.queues),
             threads=config.concurrency,
             busy=config.concurrency - context.threads.free,
-            reserve=context.threads.kept,
+            # An idle lender keeps a thread only from its first claim.
+            reserve=context.threads.kept if config.part != "lender" or context.threads.pool.is_busy else 0,
             run_ids=[held.lease.run_id for held in context.leases.unconcluded()],
             is_listening=self._listener.hears.is_set() if self._listener else None,
             is_draining=context.state.dispatcher_wakeup.is_stopped or context.state.misfit is not None,

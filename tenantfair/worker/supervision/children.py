@@ -48,6 +48,8 @@ class Report:
     is_debugged: bool = False
     is_damaged: bool = False
     wants_successor: bool = False
+    # It has left its reserved threads to another worker.
+    wants_reserve: bool = False
     # It has ended for lack of work, but could not serve one of its databases.
     is_incomplete: bool = False
     is_finished: bool = False
@@ -90,6 +92,8 @@ class Work(Role):
     supervisor_pid: int
     began_at: float
     folder: str | None
+    # The descriptor of the command's `ReserveBoard`. A supervisor of 0.5.0 has none.
+    board: int | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -101,14 +105,16 @@ class Settle(Role):
 
 
 class Child:
-    """One process. It is sent its role, and then counts of signals, "retire" and records to log."""
+    """One process. It is sent its role, and then counts of signals, orders and records to log."""
 
     def __init__(self, program: Program, role: Role, file: IO[bytes], *, has_input: bool) -> None:
         self.file = file
         self.metrics_socket, answering = socket.socketpair()
         with answering:
             role = replace(role, tables=file.fileno(), metrics=answering.fileno())
-            passed = role.tables, role.metrics
+            passed = [role.tables, role.metrics]
+            if isinstance(role, Work) and role.board is not None:
+                passed.append(role.board)
             self.process, self._connection = program.spawn(role.kind, role, passed, has_input=has_input)
         # Whether it was started while an older worker was still there.
         self.had_predecessor = False

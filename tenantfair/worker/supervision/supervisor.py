@@ -34,6 +34,7 @@ from tenantfair.worker.supervision.children import (
 from tenantfair.worker.system.commands import without_project
 from tenantfair.worker.system.exit_codes import EXIT_NO_SCRIPT
 from tenantfair.worker.system.lease_table import IS_SETTLED, SETTLING_SECONDS, STARTS
+from tenantfair.worker.system.reserve_board import RESERVE
 from tenantfair.worker.system.shared_files import open_shared_file
 from tenantfair.worker.system.signals import (
     StopRequests,
@@ -66,6 +67,10 @@ _BESIDE_PREDECESSOR: Final = (
     "while it loaded the project beside the worker that it replaces. If the project opens a port while it"
     " loads, let it go on when that is taken"
 )
+_BESIDE_LENDER: Final = (
+    "while it loaded the project for the reserved threads. If the project opens a port while it loads, let it"
+    ' go on when that is taken, or set TENANTFAIR["RESERVE_PROCESS"] = False'
+)
 _NEVER_STARTED: Final = (
     "before it had started. Each process runs the command line again. If the project can be set up only"
     ' once, as under a lock, start the worker with call_command("tenantfair_worker")'
@@ -74,7 +79,7 @@ _NEVER_STARTED: Final = (
 
 @dataclass(slots=True)
 class _Slot:
-    """One of the N workers, through all its restarts."""
+    """One of the N workers, or the reserve, through all its restarts."""
 
     number: int
     child: Child | None = None
@@ -85,6 +90,7 @@ class _Slot:
     start_at: float = 0.0
     healthy_at: float = -math.inf
     is_done: bool = False
+    wants_reserve: bool = False
     phase: Phase = "stopped"
 
     def workers(self) -> list[Child]:
@@ -100,13 +106,18 @@ class Supervisor:
 
     Without `processes` there is one worker, which gets the standard input. The command then ends when that
     worker chooses to, and `max_tasks` counts for it and its successors together.
+
+    One more worker, the reserve, runs while the others ask for it. Only they can read the settings.
     """
 
     def __init__(self, program: Program, options: dict[str, Any]) -> None:
         self._program, self._options, self._began_at = program, options, time.monotonic()
         self._forwarded: list[int] = []
         self._is_single = options["processes"] is None
-        self._slots = [_Slot(number + 1) for number in range(options["processes"] or 1)]
+        self._lenders = [_Slot(number + 1) for number in range(options["processes"] or 1)]
+        self._reserve = _Slot(RESERVE, is_done=True)
+        self._slots = [*self._lenders, self._reserve]
+        self._board: IO[bytes] | None = None
         self._tasks_left: int | None = options["max_tasks"]
         # When the first and the second request to stop were passed on.
         self._stops: list[float] = []
@@ -172,6 +183,8 @@ class Supervisor:
         for child in self._children():
             child.close()
             child.file.close()
+        if self._board:
+            self._board.close()
         self._requests.close()
         self._print_records(math.inf)
 
@@ -202,6 +215,7 @@ class Supervisor:
             for child in list(slot.settlers):
                 self._check_settler(slot, child)
             if not self._requests.count:
+                self._tend_reserve()
                 self._make_room(slot)
                 self._fill(slot)
         children = self._children()
@@ -216,6 +230,11 @@ class Supervisor:
         if child.receive() and child is slot.child:
             if child.report.is_healthy or was_healthy or now - child.started_at > _VALID_SECONDS:
                 slot.healthy_at = now if child.report.is_healthy else -math.inf
+            if child.tables:
+                slot.wants_reserve = child.report.wants_reserve
+            is_pair = self._is_single and not (self._reserve.is_done or self._options["reload"])
+            if is_pair and child.report.drain_deadline is not None:
+                self._requests.pass_on(1)  # the two stand for one worker, whose drain ends the command
             while self._records and code is None and not child.report.is_finished:
                 child.send(self._records.popleft())
         if code is not None:
@@ -239,13 +258,15 @@ class Supervisor:
         if any(table.rows() for table in child.tables) and not self._stops[1:]:
             cause = child.killed_as or ("stopped" if report.is_finished else "crashed")
             self._settle(slot, child.file, Death(cause, now, report))
-            slot.is_done &= not self._options["batch"]
+            self._resume_batch(slot)
         else:
             child.file.close()
         if is_current := child is slot.child:
             self._vacate(slot, child)
         else:
             slot.predecessors.remove(child)
+            if slot is self._reserve:
+                self._resume_batch(slot)
 
         ended = f"Worker process {child.pid} {describe_exit(code)}"
         # With --reload, code that cannot be loaded is about to be corrected.
@@ -256,8 +277,11 @@ class Supervisor:
             self._stop_with(EXIT_DRAINED if is_harmless else EXIT_UNDRAINED if child.killed_as else code)
         elif child.had_predecessor and not child.has_reported and code not in (EXIT_NO_SCRIPT, EXIT_UNFIT):
             self._back_off(slot, f"{ended} {_BESIDE_PREDECESSOR}")
+        elif slot is self._reserve and code >= 0 and not (child.has_reported or self._options["reload"]):
+            self._stop_with(code or EXIT_FORCED)
+            log.critical("process_unfit", "%s %s", ended, _BESIDE_LENDER)
         elif code == EXIT_DRAINED and not child.has_reported:
-            if self._is_single or self._options["batch"]:
+            if slot is not self._reserve and (self._is_single or self._options["batch"]):
                 slot.is_done = True
                 self._codes.add(EXIT_FORCED)
                 log.critical("process_unfit", "%s %s", ended, _NEVER_STARTED)
@@ -282,7 +306,20 @@ class Supervisor:
                 slot.failures = 0
             if self._tasks_left == 0:
                 self._codes.add(EXIT_UNDRAINED if child.killed_as else EXIT_FORCED)
-            self._back_off(slot, ended)
+            is_unloaded = slot is self._reserve and not child.has_reported
+            self._back_off(slot, f"{ended} {_BESIDE_LENDER}" if is_unloaded else ended)
+
+    def _resume_batch(self, slot: _Slot) -> None:
+        """Have a worker look for the runs that one in `slot` has left behind."""
+        (self._lenders[0] if slot is self._reserve else slot).is_done &= not self._options["batch"]
+
+    def _tend_reserve(self) -> None:
+        """Let the reserve start when a worker asks for it, and finish when none does any more."""
+        reserve = self._reserve
+        is_wanted = any(slot.wants_reserve and not slot.is_done for slot in self._lenders)
+        if reserve.child and not (is_wanted or reserve.is_done):
+            reserve.child.send("finish")
+        reserve.is_done = not is_wanted
 
     def _settle(self, slot: _Slot, file: IO[bytes], death: Death) -> None:
         try:
@@ -343,6 +380,7 @@ class Supervisor:
         if slot.child or slot.is_done or slot.settlers or time.monotonic() < slot.start_at:
             return
         try:
+            self._board = self._board or open_shared_file()
             slot.child = Child(
                 self._program, self._work_of(slot), open_shared_file(), has_input=self._is_single
             )
@@ -355,6 +393,8 @@ class Supervisor:
 
     def _work_of(self, slot: _Slot) -> Work:
         worker_id, suffix = self._options["worker_id"], "" if self._is_single else f"-{slot.number}"
+        if slot is self._reserve:
+            suffix = "-reserve"
         own = {
             "worker_id": worker_id and worker_id[: LONGEST_WORKER_ID - len(suffix)] + suffix,
             "max_tasks": self._tasks_left,
@@ -368,6 +408,7 @@ class Supervisor:
             supervisor_pid=os.getpid(),
             began_at=self._began_at,
             folder=self._program.folder,
+            board=self._board.fileno() if self._board else None,
         )
 
     def _back_off(self, slot: _Slot, reason: str) -> None:

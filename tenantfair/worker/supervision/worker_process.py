@@ -51,6 +51,8 @@ class WorkerProcess:
         if role is not None:
             for descriptor in (role.tables, role.metrics):
                 os.set_inheritable(descriptor, False)
+            if isinstance(role, Work) and role.board is not None:
+                os.set_inheritable(role.board, False)
             threading.Thread(
                 target=self._serve, args=[supervisor], name="tenantfair-link", daemon=True
             ).start()
@@ -142,6 +144,10 @@ class WorkerProcess:
                             self._worker.pass_on_signals(count)
                     case "retire" if self._worker:
                         self._worker.retire()
+                    case "finish":
+                        self.stops = self.stops or 1
+                        if self._worker:
+                            self._worker.stop_claiming()
                     case "replaced" if self._worker:
                         self._worker.lifecycle.is_announcer = False
                     case logging.LogRecord() as record if logger.isEnabledFor(record.levelno):
@@ -181,6 +187,7 @@ def _report_of(worker: Worker) -> Report:
         is_debugged=is_debugged(),
         is_damaged=worker.is_retiring,
         wants_successor=worker.wants_successor,
+        wants_reserve=config.part == "lender",
         is_incomplete=worker.is_incomplete,
         is_finished=worker.finished.is_set(),
         phase=worker.lifecycle.phase,

@@ -15,6 +15,7 @@ from prometheus_client.registry import Collector
 from tenantfair.metrics.exposition import LocalCollector, registry_of
 from tenantfair.metrics.readings import Readings
 from tenantfair.metrics.store import Key
+from tenantfair.worker.system.reserve_board import RESERVE
 
 OUR_PREFIX: Final = "tenantfair_"
 # What a supervisor asks a worker for: the project's metrics alone, or the gauges too.
@@ -62,7 +63,7 @@ class Workers(Collector):
     ) -> None:
         self._totals = LocalCollector(totals)
         self._sockets = sockets
-        self._has_labels = has_labels and not is_multiprocess()
+        self._has_labels = has_labels
         self._readings = Readings(self._ask, "tenantfair-metrics")
         self._numbers: list[int] = []
 
@@ -70,9 +71,10 @@ class Workers(Collector):
         """Return one family for each name. A worker that does not answer in time is left out."""
         merged = {family.name: family for family in self._totals.collect()}
         self._numbers = [number for number, find in self._sockets.items() if find()]
-        asked = self._numbers if self._has_labels else self._numbers[:1]
+        asked = self._numbers[:1] if is_multiprocess() else self._numbers
         for number, reading in self._readings.take(asked, _WAIT_SECONDS).items():
-            label = {"tenantfair_process": str(number)} if self._has_labels else {}
+            name = "reserve" if number == RESERVE else str(number) if self._has_labels else None
+            label = {"tenantfair_process": name} if name and not is_multiprocess() else {}
             for family in reading.result() if reading.done() and not reading.exception() else ():
                 whole = merged.setdefault(family.name, without_samples(family))
                 if family.name.startswith(OUR_PREFIX):

@@ -13,7 +13,7 @@ lengths = st.sampled_from([1, 2, 5, 12])
 def flags(draw, served):
     concurrency = draw(st.integers(2, 12))
     reserve = draw(st.none() | st.integers(0, concurrency - 1))
-    return Flags(concurrency, reserve, draw(served), draw(st.sampled_from([1, 1, 1, 2])))
+    return Flags(concurrency, reserve, draw(served), draw(st.sampled_from([1, 1, 1, 2])), draw(st.booleans()))
 
 
 _served = st.none() | st.sets(queues, min_size=1).map(sorted).map(tuple)

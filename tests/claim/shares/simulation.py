@@ -5,6 +5,7 @@ import random
 from collections import Counter, defaultdict
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from types import SimpleNamespace
 from typing import NamedTuple
 from unittest.mock import patch
@@ -14,6 +15,8 @@ from django.test import override_settings
 
 from tenantfair import policy
 from tenantfair.claim import claim_due
+from tenantfair.worker.splitting import Place
+from tenantfair.worker.system.shared_files import open_shared_file
 from tests.support.claims import at, clear
 from tests.support.worker_parts import DispatcherRig
 
@@ -50,6 +53,7 @@ class Flags(NamedTuple):
     reserve: int | None = None
     queues: tuple[str, ...] | None = None
     processes: int = 1
+    reserve_process: bool = False
 
 
 @dataclass(frozen=True)
@@ -113,12 +117,17 @@ class Simulation:
                 stack.enter_context(patch(f"tenantfair.worker.{module}.time", clock))
             cursor = stack.enter_context(connection.cursor())
             self._set_up(cursor)
+            self.workers = [each for flags in self.scenario.workers for each in command(flags, stack)]
             order = random.Random(0)
             for self.now in range(end):
                 self._finish(cursor)
                 self._enqueue(cursor, end)
                 for worker in order.sample(self.workers, len(self.workers)):
                     self._poll(worker)
+                # Within the second, a reserve that has let a lender go first claims, and the lenders notice.
+                for part in ("reserve", "lender"):
+                    for worker in (each for each in self.workers if each.context.config.part == part):
+                        self._poll(worker)
                 for run in self.running if self.now >= SETTLED else ():
                     self.shares[self.scenario.owner(run.work)] += 1 / (end - SETTLED)
                 yield
@@ -128,7 +137,13 @@ class Simulation:
 
     def _settings(self):
         caps = {each.name: each.cap for each in self.scenario.limits if each.of == "each in queue"}
-        return {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots", "LEASE_SECONDS": 3600, "QUEUE_CAPS": caps}
+        return {
+            "DEFAULT_MAX_ACTIVE_RUNS": 100,
+            "SHARE": "slots",
+            "LEASE_SECONDS": 3600,
+            "QUEUE_CAPS": caps,
+            "RESERVE_PROCESS": True,
+        }
 
     def _set_up(self, cursor):
         scenario = self.scenario
@@ -141,11 +156,6 @@ class Simulation:
             policy.configure(tenant, weight=scenario.weight(tenant), parent=scenario.parents.get(tenant))
         for limit in scenario.limits:
             _apply(limit)
-        self.workers = [
-            DispatcherRig(threads=threads, reserve=reserve, queues=queues, has_siblings=processes > 1)
-            for threads, reserve, queues, processes in scenario.workers
-            for _ in range(processes)
-        ]
 
     def _enqueue(self, cursor, end):
         for number, work in enumerate(self.scenario.work):
@@ -184,6 +194,21 @@ class Simulation:
             if limit.paused or is_full or (limit.per_minute and self.now - last < 60 / limit.per_minute):
                 return True
         return False
+
+
+def command(flags, stack):
+    """Return the workers that a supervisor starts for `flags`."""
+    threads, reserve, queues, processes, is_split = flags
+    start = partial(
+        DispatcherRig, threads=threads, reserve=reserve, queues=queues, has_siblings=processes > 1
+    )
+    place = Place(stack.enter_context(open_shared_file()).fileno(), processes, is_reserve=False)
+    workers = [start(place=place if is_split else None) for _ in range(processes)]
+    if workers[0].context.config.part:
+        workers.append(start(place=place._replace(is_reserve=True)))
+    for worker in workers:
+        worker.context.state._read_rates()
+    return workers
 
 
 def _apply(limit):

@@ -27,6 +27,7 @@ from tests.claim.shares.simulation import (
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
 README = Flags(concurrency=20, reserve=10)
+SPLIT = README._replace(reserve_process=True)
 BOTH = ("default", "llm")
 AMPLE = Limit("queue", "llm", cap=30, per_minute=6000, burst=100)
 # Five tenants have short runs, and one has long ones in another queue.
@@ -54,7 +55,7 @@ def with_limits(data, scenario, least, most, **options):
 
 def margin(scenario, owner):
     """Return by how many threads two equal shares may differ: threads are whole, and each worker rounds."""
-    workers = sum(flags.processes for flags in scenario.workers)
+    workers = sum(flags.processes + flags.reserve_process for flags in scenario.workers)
     return max(workers, scenario.weight(owner)) + 1e-6
 
 
@@ -83,6 +84,23 @@ def assert_quiet_tenants_start(scenario):
     readme=Scenario(
         (*(Work(f"t{n}", seconds=ENDLESS, arrival=n) for n in range(10)), Work("q", arrival=12)), (README,)
     ),
+    # All ten first runs start on the reserve, because "x" has the other threads until then.
+    full_reserve_process=Scenario(
+        (
+            Work("x", seconds=8, count=10),
+            *(Work(f"t{n}", seconds=ENDLESS, arrival=1) for n in range(10)),
+            Work("q", arrival=12),
+        ),
+        (SPLIT,),
+    ),
+    reserve_process_fills_after_the_loans=Scenario(
+        (
+            Work("x", seconds=4, count=10),
+            *(Work(f"t{n}", seconds=ENDLESS, arrival=1 + n) for n in range(10)),
+            Work("q", arrival=12),
+        ),
+        (SPLIT,),
+    ),
     two_queues=Scenario(
         (Work("a", "llm", ENDLESS), Work("a", "default", ENDLESS, 1), Work("q", arrival=2)),
         (Flags(queues=BOTH),),
@@ -104,6 +122,7 @@ def test_a_quiet_tenant_starts_at_once_in_any_configuration(data):
 @known(
     one_slow=ONE_SLOW,
     one_quick=Scenario((Work("a", seconds=12), Work("x", "llm"))),
+    reserve_process=replace(ONE_SLOW, workers=(SPLIT,)),
     same_queue=Scenario((Work("a", "llm", 12), Work("x", "llm")), (README,)),
 )
 def test_an_ample_limit_changes_no_share(scenario):
@@ -150,7 +169,9 @@ def assert_rate_goes_by_weight(scenario):
         assert abs(count / scenario.weight(tenant) - rounds) <= 1, counts
 
 
-@pytest.mark.parametrize("worker", [Flags(), README], ids=["small_reserve", "readme"])
+@pytest.mark.parametrize(
+    "worker", [Flags(), README, SPLIT], ids=["small_reserve", "readme", "reserve_process"]
+)
 def test_a_tenants_imports_cost_it_no_turn_at_a_rate(worker):
     work = (Work("a", seconds=12), Work("a", "llm", arrival=1), Work("b", "llm", arrival=1))
     assert_rate_goes_by_weight(Scenario(work, (worker,), (Limit("queue", "llm", per_minute=30),)))
@@ -197,6 +218,15 @@ def with_a_limit_on_an_unused_queue(scenario):
 
 
 REWRITES = (naming_all_queues, with_separate_commands, with_groups_of_one, with_a_limit_on_an_unused_queue)
+
+
+def test_a_reserve_process_leaves_a_lone_tenant_its_threads():
+    assert simulate(Scenario((Work("a", seconds=5),), (SPLIT,))).shares["a"] == pytest.approx(10)
+
+
+def test_one_reserve_process_for_two_workers_acts_like_one_for_each():
+    scenario = replace(ONE_SLOW, workers=(Flags(8, 3, processes=2, reserve_process=True),))
+    assert_same_shares(scenario, with_separate_commands(scenario))
 
 
 def test_naming_all_queues_changes_no_share():

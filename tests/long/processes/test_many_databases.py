@@ -232,3 +232,19 @@ def test_ending_a_frozen_process_costs_the_runs_of_other_databases_no_attempt(st
     east.until_started(neighbour, times=2)
     assert east.run(neighbour)["claim_attempts"] == 1
     until(lambda: default.run(stuck)["failures"] == 1, "the frozen task has failed")
+
+
+def test_a_reserve_process_serves_every_database_and_ends_with_the_batch(stages):
+    first, gate = stages[0], stages[0].gate()
+    first.tenantfair |= {"DEFAULTS": "0.6", "RESERVE_PROCESS": True, "DEFAULT_MAX_ACTIVE_RUNS": 100}
+    first.enqueue("hold", str(gate), tenant="default-flood", count=5)
+    command = first.start_worker("--batch")
+    until(lambda: len(first.ledger.events("start")) == 2, "the lender is full")
+
+    for alias, stage in zip(ALIASES, stages, strict=True):
+        (run_id,) = stage.enqueue("quick", tenant=f"{alias}-quiet")
+        assert stage.until_started(run_id)[0]["pid"] != command.worker_pid
+    gate.open()
+
+    assert command.exit_code() == 0
+    assert [stage.statuses() for stage in stages] == [{"completed": count} for count in (6, 1, 1)]

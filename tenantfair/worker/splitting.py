@@ -1,0 +1,42 @@
+"""Divides a command's threads between the workers that lend and the reserve, for RESERVE_PROCESS."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from tenantfair.worker import preflight
+from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.system.reserve_board import ReserveBoard
+
+# A lender keeps one thread while the reserve is in use.
+_FEWEST_TO_LEND: Final = 2
+
+
+class Place(NamedTuple):
+    """A worker's place under its supervisor: the board's descriptor, `--processes`, and its own job."""
+
+    board: int
+    processes: int | None
+    is_reserve: bool
+
+
+def part_of(whole: WorkerConfig, place: Place) -> WorkerConfig:
+    """Return the options of the worker at `place`: `whole` itself, if the reserve gets no process."""
+    kept = whole.reserve_under(whole.settings.share)
+    if place.is_reserve:
+        # After a reload there may be no reserve. The supervisor then ends this worker.
+        threads = max(kept, 1) * (place.processes or 1)
+        own = preflight.limit_to_pools(replace(whole, concurrency=threads))
+        own = replace(own, part="reserve", reserve=own.concurrency)
+    elif (
+        whole.settings.reserve_process
+        and whole.pool == "threads"
+        and 0 < kept <= whole.concurrency - _FEWEST_TO_LEND
+        # Without --processes, that is an exact number of starts for the whole command.
+        and (whole.max_tasks is None or place.processes)
+    ):
+        own = replace(whole, part="lender", concurrency=whole.concurrency - kept, reserve=0)
+    else:
+        return whole
+    return replace(own, board=ReserveBoard(place.board, whole.aliases))

@@ -10,18 +10,30 @@ from tenantfair.defaults import BY_VERSION
 from tests.benchmarks import chart
 from tests.benchmarks.harness import README_SETTINGS, ROOT
 from tests.benchmarks.report import Row, ratio
-from tests.benchmarks.workers import read_log, running_worker
+from tests.benchmarks.workers import read_log, running_worker, wait_until_ready
 
 THREADS = BY_VERSION[README_SETTINGS["DEFAULTS"]]["CONCURRENCY"]
 FLOODS = (1, 3, 8)
-# The floods divide these runs of about a second among them.
-LONG_RUNS = 96
-QUIET_RUNS, QUIET_TENANTS, QUIET_GAP = 80, 20, 0.05
+HASHED = [f"q{number}" for number in range(8)]
 CHART = ROOT / "docs/pictures/fairness.svg"
 
 # The arguments of each worker's `work()`.
 ONE_WORKER = [(THREADS,)]
 TWO_QUEUES = [(THREADS // 2, "long"), (THREADS // 2, "short")]
+
+
+class Load(NamedTuple):
+    """The floods' runs of about a second, in all; the quiet runs, their pace and the adapters' function."""
+
+    long_runs: int
+    quiet_runs: int
+    gap: float
+    enqueue: str
+
+
+EMPTY_TASKS = Load(96, 80, 0.05, "enqueue_quiet")
+SAME_TASK = Load(240, 20, 0.5, "enqueue_same")
+QUIET_TENANTS = 20
 
 
 class Result(NamedTuple):
@@ -32,11 +44,8 @@ class Result(NamedTuple):
     total: float
 
 
-def compare(bench, broker):
-    """Yield the rows, and draw the chart unless the run is scaled down."""
-    ours = bench.quick_start()
-    sides = {
-        "tenantfair": (ours, ONE_WORKER),
+def _rivals(bench, broker):
+    return {
         "Celery": (bench.rival("celery", BENCH_BROKER=broker), ONE_WORKER),
         "procrastinate": (bench.rival("procrastinate"), ONE_WORKER),
         "pgqueuer": (bench.rival("pgqueuer"), ONE_WORKER),
@@ -47,21 +56,46 @@ def compare(bench, broker):
         "procrastinate, a lock per tenant": (bench.rival("procrastinate", BENCH_REMEDY="lock"), ONE_WORKER),
         "pgqueuer, a limit on long tasks": (bench.rival("pgqueuer", BENCH_REMEDY="limit"), ONE_WORKER),
     }
+
+
+def _row(what, result):
+    waits = f"median {result.median:,.1f} ms, p95 {result.p95:,.1f} ms"
+    return Row(what, result.p95, f"{waits}; floods done in {result.total:.1f} s")
+
+
+def compare(bench, broker):
+    """Yield the rows for quiet tenants that send empty tasks."""
+    ours = bench.quick_start()
+    sides = {"tenantfair": (ours, ONE_WORKER)} | _rivals(bench, broker)
     for floods in FLOODS:
-        results = {name: measure(bench, *side, floods) for name, side in sides.items()}
-        for name, each in results.items():
-            waits = f"median {each.median:,.1f} ms, p95 {each.p95:,.1f} ms"
-            yield Row(f"{floods} flooding, {name}", each.p95, f"{waits}; floods done in {each.total:.1f} s")
+        for name, side in sides.items():
+            yield _row(f"{floods} flooding, {name}", measure(bench, *side, floods))
+    yield beside_idle(bench, ours)
+
+
+def same_task(bench, broker, floods=3):
+    """Yield the rows for quiet tenants that send the floods' task. At full scale, draw the chart."""
+    queues = ",".join(HASHED)
+    hashed = bench.rival("celery", BENCH_BROKER=broker, BENCH_REMEDY="hash", BENCH_QUEUES=queues)
+    ours = {
+        "tenantfair": (bench.quick_start(), ONE_WORKER),
+        "tenantfair, --reserve 2": (bench.quick_start(), [(THREADS, "--reserve=2")]),
+    }
+    rivals = _rivals(bench, broker) | {f"Celery, {len(HASHED)} hashed queues": (hashed, [(THREADS, queues)])}
+    sides = ours | dict(sorted(rivals.items()))
+    results = {name: measure(bench, *side, floods, SAME_TASK) for name, side in sides.items()}
+    yield from (_row(*each) for each in results.items())
     if bench.scale == 1:
         title = (
-            f"{floods} tenants flood {THREADS} threads with {LONG_RUNS} tasks of a second. Shorter is better."
+            f"{floods} tenants flood {THREADS} threads with {SAME_TASK.long_runs} tasks of a second."
+            f" {QUIET_TENANTS} quiet tenants send the same task once each. Shorter is better."
         )
         panels = {
-            "Quiet tenants wait (95th percentile)": [each.p95 / 1000 for each in results.values()],
+            "Quiet tenants wait (median)": [each.median / 1000 for each in results.values()],
+            "(95th percentile)": [each.p95 / 1000 for each in results.values()],
             "The floods are done after": [each.total for each in results.values()],
         }
-        CHART.write_text(chart.bars(title, list(results), panels))
-    yield beside_idle(bench, ours)
+        CHART.write_text(chart.bars(title, list(results), panels, emphasized=len(ours)))
 
 
 def beside_idle(bench, client):
@@ -70,24 +104,23 @@ def beside_idle(bench, client):
     return ratio(f"p95 of quiet runs beside {FLOODS[-1]} floods", busy, "idle", idle, at_most=3)
 
 
-def measure(bench, client, workers, floods):
+def measure(bench, client, workers, floods, load=EMPTY_TASKS):
     """Let the floods arrive one after another at idle workers, and then send the quiet runs."""
-    each, quiet = bench.size(LONG_RUNS // floods) if floods else 0, bench.size(QUIET_RUNS, least=2)
+    each, quiet = bench.size(load.long_runs // floods) if floods else 0, bench.size(load.quiet_runs, least=2)
     chance = random.Random(0)
     with bench.scope():
         for arguments in workers:
             worker, log = bench.cleanup.enter_context(running_worker(bench, client, *arguments))
         client.enqueue_flood("first", [0])
-        client.enqueue_quiet("first")
-        read_log(log, 2, worker)
-        log.write_text("")
+        read_log(log, 1, worker)
+        wait_until_ready(client, worker, log, "enqueue_quiet")
 
         began = time.time()
         for number in range(floods):
             client.enqueue_flood(f"flood{number}", [chance.uniform(0.8, 1.2) for _ in range(each)])
         for number in range(quiet):
-            time.sleep(QUIET_GAP)  # the workload's rate of arrivals
-            client.enqueue_quiet(f"quiet{number % QUIET_TENANTS}")
+            time.sleep(load.gap)  # the workload's rate of arrivals
+            getattr(client, load.enqueue)(f"quiet{number % QUIET_TENANTS}")
         lines = read_log(log, floods * each + quiet, worker)
     waits = [1000 * (start - enqueued_at) for start, enqueued_at in lines if enqueued_at]
     end = max((end for end, enqueued_at in lines if not enqueued_at), default=began)

@@ -161,10 +161,10 @@ class WorkloadEnvironment:
         """Return a client that runs the last release, with that release's migrations."""
         return self._client(sys.executable, "ours", self._released(), BENCH_SETTINGS=json.dumps(settings))
 
-    def quick_start(self, *, released=False):
+    def quick_start(self, *, released=False, **more):
         """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair."""
         variables = {
-            "BENCH_SETTINGS": json.dumps(RELEASED_SETTINGS if released else README_SETTINGS),
+            "BENCH_SETTINGS": json.dumps(RELEASED_SETTINGS if released else README_SETTINGS | more),
             "BENCH_DEFAULTS": "1",
         }
         return self._client(sys.executable, "ours", self._released() if released else ROOT, **variables)

@@ -8,7 +8,7 @@ from statistics import median
 from typing import NamedTuple
 
 from tenantfair.conf import MAX_CAP
-from tests.benchmarks import ageing, fairness, workers
+from tests.benchmarks import ageing, computing, fairness, workers
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 
@@ -172,6 +172,8 @@ def start_redis(bench):
 
 
 WORKLOADS = {
+    "same-task": lambda bench: fairness.same_task(bench, start_redis(bench)),
+    "prefork": lambda bench: computing.beside_prefork(bench, start_redis(bench)),
     "fairness": lambda bench: fairness.compare(bench, start_redis(bench)),
     "queries": queries,
     "ageing": ageing.beside_procrastinate,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.benchmarks import chart, fairness, harness, workers, workloads
+from tests.benchmarks import chart, computing, fairness, harness, workers, workloads
 from tests.benchmarks.__main__ import main
 from tests.benchmarks.report import Row, ratio
 from tests.support.releases import LAST_RELEASE
@@ -96,10 +96,15 @@ def test_quiet_runs_are_measured_beside_floods_and_on_an_idle_worker():
     assert (row.figure > 0, row.at_most) == (True, 3)
 
 
+def test_a_quiet_task_is_measured_beside_a_flood_that_computes():
+    with harness.start(0.05) as bench:
+        assert min(computing.measure(bench, bench.quick_start, (4, "--drain-timeout=0"), 1)) > 0
+
+
 def test_the_chart_draws_bars_to_scale():
     svg = ET.fromstring(chart.bars("a < b", ["ours", "theirs"], {"wait": [0.5, 2]}))
 
-    assert [bar.get("width") for bar in svg.findall("{*}rect[@x]")] == ["55", "220"]
+    assert [bar.get("width") for bar in svg.findall("{*}rect[@x]")] == ["40", "160"]
     assert {"a < b", "500 ms", "2.0 s"} <= set(svg.itertext())
 
 

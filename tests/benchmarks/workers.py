@@ -156,13 +156,13 @@ def measure_naps(bench, client, runs):
     return (len(ends) - 1) / (ends[-1] - ends[0]), threads, connections
 
 
-def measure_memory(bench, client):
+def measure_memory(bench, client, slots=SLOTS):
     """Return the megabytes of a worker's processes, once all its threads are busy after a backlog."""
-    with running_worker(bench, client, SLOTS) as (worker, log):
+    with running_worker(bench, client, slots) as (worker, log):
         runs = bench.size(1000)
         client.enqueue_backlog(runs)
         _wait_for(log, runs, worker)
-        with _holding(client, worker, log, SLOTS):
+        with _holding(client, worker, log, slots):
             return worker.megabytes()
 
 
@@ -219,6 +219,19 @@ def running_worker(bench, client, *arguments):
         worker = bench.beside(client)
         worker.send("work", *arguments)
         yield worker, log
+
+
+def wait_until_ready(client, worker, log, enqueue):
+    """Wait until all of a new worker is up, and has run a task of `enqueue`. Leave the log empty."""
+    deadline = time.monotonic() + _PATIENCE_SECONDS
+    while not client.is_whole():
+        if time.monotonic() > deadline:
+            raise worker.failure("did not start its reserve")
+        time.sleep(0.1)
+    log.write_text("")
+    getattr(client, enqueue)("first")
+    _wait_for(log, 1, worker)
+    log.write_text("")
 
 
 @contextmanager

@@ -8,6 +8,8 @@ from functools import partial
 from statistics import median
 
 from tests.benchmarks import ageing, workers
+from tests.benchmarks.computing import computing
+from tests.benchmarks.fairness import THREADS
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.rivals import start_redis
@@ -254,6 +256,16 @@ def defaults(bench):
         yield ratio(f"{what}, the README's settings", new, LAST_RELEASE, old, "runs/s", at_least=0.97)
 
 
+def reserve(bench):
+    """What the reserve's process costs."""
+    clients = bench.quick_start(RESERVE_PROCESS=True), bench.quick_start(released=True)
+    sides = (partial(workers.measure_drain, bench, client, "enqueue_reads", 2000) for client in clients)
+    new, old = bench.alternate(*sides, rounds=3, warm_up=False)
+    yield ratio("one-query tasks", new, LAST_RELEASE, old, "runs/s", at_least=0.95)
+    new, old = ([workers.measure_memory(bench, client, THREADS)] for client in clients)
+    yield ratio("PSS of the command", new, LAST_RELEASE, old, "MB", at_most=1.8)
+
+
 def fleet(bench):
     clients = bench.quick_start(), bench.quick_start(released=True)
     cases = (
@@ -352,5 +364,5 @@ def isolation(bench):
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, depth, options, priority, clients, snapshot)
 _WRITES = (writes, request, cancel, batch, keys)
-_WORKERS = (worker, fleet, connections, limits, memory, crash, pool, idle, isolation)
+_WORKERS = (worker, computing, reserve, fleet, connections, limits, memory, crash, pool, idle, isolation)
 WORKLOADS = {each.__name__: each for each in (noise, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}

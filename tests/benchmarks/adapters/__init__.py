@@ -4,10 +4,13 @@ Every adapter has `install()`. Those whose workers are measured have `enqueue_ba
 and `work(slots)`, and a task that calls `record()`. Those with coroutines also have `enqueue_naps(runs)`, for
 a task that awaits `nap()`, and those with Django have `enqueue_reads(runs)`, for one that calls `read_row()`.
 For fairness, `enqueue_flood(tenant, lengths)` sends tasks that log their end, and `enqueue_quiet(tenant)` a
-no-op. Functions named `time_*` return milliseconds.
+no-op. `enqueue_same(tenant)` sends the floods' task, which then logs its start instead.
+`enqueue_imports(tenant, runs)` is for `parse_rows()`, and `enqueue_report(tenant)` for `read_ten_rows()`.
+Functions named `time_*` return milliseconds.
 """
 
 import asyncio
+import csv
 import json
 import os
 import sys
@@ -29,6 +32,11 @@ def ping():
     """Return once the adapter is imported."""
 
 
+def is_whole():
+    """Return whether all processes of a worker that has run a task are up."""
+    return True
+
+
 def vacuum():
     with psycopg.connect(URL, autocommit=True) as connection:
         connection.execute("VACUUM (ANALYZE)")
@@ -46,6 +54,30 @@ def read_row():
     record(0)
 
 
+def read_ten_rows(enqueued_at):
+    """Make ten queries through the ORM, and log the end."""
+    for _ in range(10):
+        apps.get_model("contenttypes.ContentType").objects.get(pk=1)
+    record(enqueued_at)
+
+
+def parse_rows():
+    """Parse CSV in Python for about half a second of CPU. Log each tenth, which gives a steady rate."""
+    for _ in range(10):
+        lines = (f"{number},customer {number},{number / 7:.2f}" for number in range(15_000))
+        sum(float(row["amount"]) for row in csv.DictReader(lines, ["id", "name", "amount"]))
+        record(0)
+
+
+def sleep(seconds, enqueued_at):
+    """Stand for a long task, without using the CPU. Log the start of a quiet run, or the end of a flood's."""
+    if enqueued_at:
+        record(enqueued_at)
+    time.sleep(seconds)
+    if not enqueued_at:
+        record(0)
+
+
 def hold(gate):
     """Log the start of a task, and keep its slot until the file `gate` exists."""
     record(0)
@@ -53,10 +85,13 @@ def hold(gate):
         time.sleep(0.02)
 
 
-async def nap(seconds=0.1):
-    """Wait, and log the end. This is all that a waiting task does."""
+async def nap(seconds=0.1, enqueued_at=0):
+    """Wait, and log as `sleep()` does. This is all that a waiting task does."""
+    if enqueued_at:
+        record(enqueued_at)
     await asyncio.sleep(seconds)
-    record(0)
+    if not enqueued_at:
+        record(0)
 
 
 @cache

@@ -2,12 +2,15 @@
 
 import os
 import time
+import zlib
 
 from celery import Celery
 
-from tests.benchmarks.adapters import REMEDY, concurrency_flags, hold, record
+from tests.benchmarks.adapters import REMEDY, concurrency_flags, hold, record, sleep
 
 app = Celery(broker=os.environ["BENCH_BROKER"])
+# Otherwise a worker holds one more task for each process, and those start before any other queue's.
+app.conf.task_acks_late = REMEDY == "hash"
 
 
 @app.task(name="noop")
@@ -21,9 +24,8 @@ def holding(gate):
 
 
 @app.task(name="sleeping")
-def sleeping(seconds):
-    time.sleep(seconds)  # stands for a long task, without using the CPU
-    record(0)
+def sleeping(seconds, enqueued_at=0):
+    sleep(seconds, enqueued_at)
 
 
 def install():
@@ -44,13 +46,24 @@ def enqueue_one():
     noop.delay(time.time())
 
 
+def _queue(tenant, kind):
+    if REMEDY == "hash":
+        queues = os.environ["BENCH_QUEUES"].split(",")
+        return queues[zlib.crc32(tenant.encode()) % len(queues)]
+    return REMEDY and kind
+
+
 def enqueue_flood(tenant, lengths):
     for seconds in lengths:
-        sleeping.apply_async([seconds], queue=REMEDY and "long")
+        sleeping.apply_async([seconds], queue=_queue(tenant, "long"))
 
 
 def enqueue_quiet(tenant):
-    noop.apply_async([time.time()], queue=REMEDY and "short")
+    noop.apply_async([time.time()], queue=_queue(tenant, "short"))
+
+
+def enqueue_same(tenant):
+    sleeping.apply_async([1, time.time()], queue=_queue(tenant, "long"))
 
 
 def work(slots, queue=None):

@@ -1,8 +1,10 @@
 """Celery in a Django project, whose connections it then manages."""
 
+import time
+
 from django.core.management import call_command
 
-from tests.benchmarks.adapters import read_row, setup_django
+from tests.benchmarks.adapters import parse_rows, read_row, read_ten_rows, setup_django
 
 setup_django()
 
@@ -14,8 +16,27 @@ def reading():
     read_row()
 
 
+@app.task(name="importing")
+def importing():
+    parse_rows()
+
+
+@app.task(name="reporting")
+def reporting(enqueued_at):
+    read_ten_rows(enqueued_at)
+
+
 def install():
     call_command("migrate", verbosity=0)
+
+
+def enqueue_imports(tenant, runs):
+    for _ in range(runs):
+        importing.delay()
+
+
+def enqueue_report(tenant):
+    reporting.delay(time.time())
 
 
 def enqueue_reads(runs):

@@ -20,7 +20,19 @@ from django.core.management import call_command
 from django.db import connection, transaction
 from django.db.models.functions import Now
 
-from tests.benchmarks.adapters import become_worker, hold, nap, read_row, record, setup_django, timed, vacuum
+from tests.benchmarks.adapters import (
+    become_worker,
+    hold,
+    nap,
+    parse_rows,
+    read_row,
+    read_ten_rows,
+    record,
+    setup_django,
+    sleep,
+    timed,
+    vacuum,
+)
 
 # Nobody renews the leases that a workload holds.
 _BASE = {} if "BENCH_DEFAULTS" in os.environ else {"DEFAULT_MAX_ACTIVE_RUNS": 100, "LEASE_SECONDS": 3600}
@@ -35,7 +47,7 @@ from tenantfair import claim, policy, runs
 from tenantfair.backend import for_tenant
 from tenantfair.compat import task
 from tenantfair.exceptions import ClaimUnavailable
-from tenantfair.models import Run
+from tenantfair.models import Run, WorkerStatus
 
 _local = threading.local()
 _preferences = cycle(["ready", "expired"])
@@ -78,9 +90,18 @@ def lasting(enqueued_at):
 
 
 @task
-def sleeping(seconds):
-    time.sleep(seconds)  # stands for a long task, without using the CPU
-    record(0)
+def sleeping(seconds, enqueued_at=0):
+    sleep(seconds, enqueued_at)
+
+
+@task
+def importing():
+    parse_rows()
+
+
+@task
+def reporting(enqueued_at):
+    read_ten_rows(enqueued_at)
 
 
 @task
@@ -392,6 +413,11 @@ def enqueue_segfault():
     runs.enqueue(segfault, tenant_id="bad")
 
 
+def is_whole():
+    """With the README's settings, that is when the reserve has reported."""
+    return WorkerStatus.objects.claiming().filter(reserve__gt=1).exists()
+
+
 def is_drained():
     return not Run.objects.filter(status="running").exists()
 
@@ -412,6 +438,18 @@ def enqueue_flood(tenant, lengths):
 
 def enqueue_quiet(tenant):
     for_tenant(noop, tenant).enqueue(time.time())
+
+
+def enqueue_same(tenant):
+    for_tenant(sleeping, tenant).enqueue(1, time.time())
+
+
+def enqueue_imports(tenant, number):
+    runs.enqueue_many([runs.NewRun(task=importing, tenant_id=tenant)] * number)
+
+
+def enqueue_report(tenant):
+    for_tenant(reporting, tenant).enqueue(time.time())
 
 
 def work(slots, *flags):

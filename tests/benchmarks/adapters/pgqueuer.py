@@ -46,6 +46,10 @@ def enqueue_quiet(tenant):
     enqueue_one()
 
 
+def enqueue_same(tenant):
+    _run(_queries.enqueue("napping", f"1 {time.time()}".encode()))
+
+
 def work(slots):
     async def serve():
         queuer = PgQueuer(_driver)
@@ -56,7 +60,7 @@ def work(slots):
 
         @queuer.entrypoint("napping", concurrency_limit=slots // 2 if REMEDY else 0)
         async def napping(job):
-            await nap(float(job.payload))
+            await nap(*map(float, job.payload.split()))
 
         # Half of the slots is the largest batch that pgqueuer allows.
         await queuer.run(batch_size=min(slots // 2, 100), max_concurrent_tasks=slots)

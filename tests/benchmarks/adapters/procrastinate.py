@@ -56,6 +56,10 @@ def enqueue_quiet(tenant):
     noop.configure(lock=REMEDY and tenant).defer(enqueued_at=time.time())
 
 
+def enqueue_same(tenant):
+    napping.configure(lock=REMEDY and tenant).defer(seconds=1, enqueued_at=time.time())
+
+
 @cache
 def _session():
     session = psycopg.connect(URL, autocommit=True)

@@ -229,4 +229,22 @@ MUTANTS = (
         ),
         "worker/test_databases.py::test_a_batch_ends_only_when_no_task_has_left_work_on_another_database",
     ),
+    Mutant(
+        "reserve-process-full",
+        "A lender keeps its last thread while the reserve's process has a run.",
+        PythonFunction(
+            "tenantfair.worker.databases.Databases._tell_lenders", "state.threads.is_idle", "True"
+        ),
+        "claim/shares/test_rules.py::test_a_quiet_tenant_starts_at_once[full_reserve_process]",
+    ),
+    Mutant(
+        "reserve-process-token",
+        "The reserve's process leaves a token to a lender with a free thread.",
+        PythonFunction(
+            "tenantfair.worker.services.dispatcher.Dispatcher._announce_token",
+            "self._threads.can_lend",
+            "False",
+        ),
+        "claim/shares/test_rules.py::test_a_tenants_imports_cost_it_no_turn_at_a_rate[reserve_process]",
+    ),
 )

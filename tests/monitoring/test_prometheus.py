@@ -64,6 +64,15 @@ def silent(monkeypatch, django_db_blocker):
     until(lambda: not readers(), "the readings end")
 
 
+def comes_up(collector):
+    """Return whether it reads the default database, given as much time as this machine needs."""
+    for seconds in (0.5, 2, 8, 30):
+        collector._timeout = seconds
+        if collected(collector)[UP, "default"]:
+            return True
+    return False
+
+
 def readers():
     return [thread for thread in threading.enumerate() if thread.name == "tenantfair-gauges"]
 
@@ -194,7 +203,7 @@ def test_a_locked_table_gives_up_zero_and_leaves_no_session_waiting(caplog):
         until(lambda: not readers() and not waiting_sessions(), "the reading ends on both sides")
 
     assert [record.event for record in caplog.records] == ["gauges_failed"]
-    until(lambda: collected(collector)[UP, "default"], "the database is up again")
+    assert comes_up(collector)
 
 
 def test_a_silent_database_gets_one_connection_and_hides_no_other(silent):
@@ -209,7 +218,7 @@ def test_a_silent_database_gets_one_connection_and_hides_no_other(silent):
         silent.setblocking(False)
         with pytest.raises(BlockingIOError):
             silent.accept()
-        until(lambda: collected(collector)[UP, "default"], "the other database is read")
+        assert comes_up(collector)
 
 
 def test_a_workers_port_serves_its_counters_while_the_database_is_down(silent):

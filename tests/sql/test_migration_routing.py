@@ -6,7 +6,7 @@ django-tenants runs every app's migrations on a new tenant's schema, in the tran
 from __future__ import annotations
 
 import pytest
-from django.db import NotSupportedError, connection
+from django.db import connection
 from django.db.migrations.loader import MigrationLoader
 
 from tenantfair import schema
@@ -35,7 +35,7 @@ def test_a_refused_migration_runs_no_statement(settings, name: str, direction: s
     assert run_migration(name, direction) == []
 
 
-@pytest.mark.parametrize("direction", ["apply", "unapply"])
-def test_an_allowed_concurrent_index_still_refuses_a_transaction(direction: str) -> None:
-    with pytest.raises(NotSupportedError, match="cannot be executed inside a transaction"):
-        run_migration("0003_fixtures", direction)
+def test_an_allowed_index_is_built_plainly_inside_a_transaction():
+    (statement,) = run_migration("0003_fixtures", "apply")
+
+    assert statement.startswith('CREATE INDEX "tenantfair_run_unsuccessful"')

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import Any, Final
@@ -11,14 +11,15 @@ from typing import Any, Final
 from django.db import DatabaseError
 
 from tenantfair import databases
-from tenantfair.claim.decode import another_shape, was_contended, without_zones
+from tenantfair.claim.decode import another_shape, was_contended, with_payloads, without_zones
 from tenantfair.claim.engines import TenantFair, get_engine
 from tenantfair.claim.observe import Observation, summarize
-from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Plan, Preference
+from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Lease, Plan, Preference
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, prepared, sqlstates
 from tenantfair.exceptions import ClaimUnavailable, ConfigurationError
 from tenantfair.quantities import is_integer, shown
+from tenantfair.sql import statement
 
 # The refusals that arrive as an error instead of an error row. Nothing was claimed in either case.
 _REFUSALS: Final = {
@@ -111,8 +112,33 @@ def _claim_once(
         summary = summarize(batch)
         if was_contended(answer) and not unflushed:
             batch = confirmed(database, batch)
+        batch = _completed(database, batch)
         observation.summary = summary
         return batch
+
+
+def _completed(database: Database, batch: ClaimBatch) -> ClaimBatch:
+    """Read the payloads that did not fit into the claim's answer. Drop such leases if they have ended."""
+    if not (bare := [lease for lease in batch.leases if lease.worker_ids is None]):
+        return batch
+    columns, rows = prepared.fetch(database.connection, statement("claimed_payloads"), _identify(bare))
+    found = {row[0]: dict(zip(columns, row, strict=True)) for row in rows}
+    if tokens := [lease.claim_token for lease in bare if lease.run_id not in found and lease.key_held_since]:
+        # A cancelled run keeps its serial key until it is known not to execute.
+        database.execute("keep_keys", {"tokens": tokens, "are_executing": False})
+    leases = [
+        with_payloads(each, found[each.run_id]) if each.run_id in found else each
+        for each in batch.leases
+        if each.run_id in found or each.worker_ids is not None
+    ]
+    return replace(batch, leases=leases)
+
+
+def _identify(leases: Sequence[Lease]) -> dict[str, str]:
+    return {
+        "run_ids": prepared.uuid_array([lease.run_id for lease in leases]),
+        "tokens": prepared.uuid_array([lease.claim_token for lease in leases]),
+    }
 
 
 def confirmed(database: Database, batch: ClaimBatch) -> ClaimBatch:
@@ -123,11 +149,7 @@ def confirmed(database: Database, batch: ClaimBatch) -> ClaimBatch:
     """
     if not batch.leases:
         return batch
-    params = {
-        "run_ids": prepared.uuid_array([lease.run_id for lease in batch.leases]),
-        "tokens": prepared.uuid_array([lease.claim_token for lease in batch.leases]),
-    }
-    is_stored = database.prepared_rows("confirm_claim", params)
+    is_stored = database.prepared_rows("confirm_claim", _identify(batch.leases))
     return batch if is_stored else replace(batch, leases=[])
 
 

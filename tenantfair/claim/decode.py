@@ -101,6 +101,11 @@ def split_off_aside(answer: Answer, leases: list[Lease]) -> tuple[list[Lease], S
     ]
 
 
+def with_payloads(lease: Lease, payloads: dict[str, Any]) -> Lease:
+    """Return the lease with the columns of claimed_payloads.sql."""
+    return _lease([payloads.get(name, getattr(lease, name)) for name in _LEASE_COLUMNS])
+
+
 # A getter for some columns of a row.
 _Reader = Callable[[tuple[Any, ...]], tuple[Any, ...]]
 

@@ -43,6 +43,8 @@ _LIVENESS: Final = {
 _SERVER_OPTIONS: Final = (
     r"-c default_transaction_isolation=read\ committed"
     " -c idle_in_transaction_session_timeout=30s"
+    # No other timeout ends a statement that holds locks while it sends rows to a lost worker.
+    " -c tcp_user_timeout=30s"
     # A prepared statement is planned once, with indexes, whatever the statistics say at that moment.
     " -c plan_cache_mode=force_generic_plan"
     " -c enable_seqscan=off -c enable_bitmapscan=off -c enable_hashjoin=off -c enable_mergejoin=off"

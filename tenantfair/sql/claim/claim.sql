@@ -21,10 +21,6 @@ SELECT
     (run).checkpoint_seq,
     (run).tenant_id,
     (run).task_path,
-    (run).args::text AS args,
-    (run).kwargs::text AS kwargs,
-    (run).state::text AS state,
-    (run).pending_signals::text AS signals,
     (run).failures,
     (run).retry_limit,
     (run).claim_abandons AS abandons,
@@ -32,19 +28,13 @@ SELECT
     (run).backend,
     (run).enqueued_at,
     (run).started_at,
-    (run).errors::text AS errors,
-    (run).worker_ids::text AS worker_ids,
     (run).priority,
     (run).tick,
     ((run).started_at >= (run).expires_at) IS TRUE AS is_late,
     (run).batch_id,
     (run).key_held_since,
     ((run).wait_until <= (run).claimed_at) IS TRUE AS has_waited_out,
-    (run).trace_context,
-    (
-        SELECT part.isolation::text FROM tenantfair_partition AS part
-        WHERE part.scope_key = claimed.scope_key AND part.isolation IS NOT NULL
-    ) AS isolation,
+    {{ fitting_payloads }},
     (run).poisoned_at,
     (run).poison_reason,
     CASE
@@ -93,6 +83,11 @@ CROSS JOIN LATERAL tenantfair_claim_queues(
 ) AS claimed
 -- In a select list, because a function in FROM fails if a column is added while the claim waits for the table.
 CROSS JOIN LATERAL (SELECT tenantfair_claimed_run(claimed.run_id) AS run) AS stored
+LEFT JOIN LATERAL (
+    {{ run_payloads }}
+    WHERE (run).claim_token IS NOT NULL AND pg_column_size(run) <= {{ payload_budget }}
+    OFFSET 0
+) AS payloads ON true
 WHERE CASE
     WHEN claimed.row_kind = 'call'
         AND (%(unflushed)s::boolean OR at.contended OR %(own)s::boolean AND claimed.outcome_count = 0)

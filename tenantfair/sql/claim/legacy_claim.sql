@@ -130,10 +130,6 @@ SELECT
     run.checkpoint_seq,
     run.tenant_id,
     run.task_path,
-    run.args::text AS args,
-    run.kwargs::text AS kwargs,
-    run.state::text AS state,
-    run.pending_signals::text AS signals,
     run.failures,
     run.retry_limit,
     run.claim_abandons AS abandons,
@@ -141,20 +137,19 @@ SELECT
     run.backend,
     run.enqueued_at,
     run.started_at,
-    run.errors::text AS errors,
-    run.worker_ids::text AS worker_ids,
     run.priority,
     run.tick,
     (run.started_at >= run.expires_at) IS TRUE AS is_late,
     run.batch_id,
     run.key_held_since,
     (run.wait_until <= run.claimed_at) IS TRUE AS has_waited_out,
-    run.trace_context,
-    (
-        SELECT part.isolation::text FROM tenantfair_partition AS part
-        WHERE part.scope_key = run.scope_key AND part.isolation IS NOT NULL
-    ) AS isolation,
+    {{ fitting_payloads }},
     run.poisoned_at,
     run.poison_reason
 FROM claimed AS run
 FULL JOIN refusal ON false
+LEFT JOIN LATERAL (
+    {{ run_payloads }}
+    WHERE (run).claim_token IS NOT NULL AND pg_column_size(run) <= {{ payload_budget }}
+    OFFSET 0
+) AS payloads ON true

@@ -53,7 +53,8 @@ from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.system.reserve_board import ReserveState
 from tenantfair.worker.waiting import backoff, is_logged
 
-_LARGEST_DEMAND: Final = 256
+# The rows of a claim must fit into the socket's buffer; see payload_budget.sql.
+_LARGEST_DEMAND: Final = 64
 _GATHER_SECONDS: Final = 0.002
 # How long after a filled call more work is expected.
 _MORE_SECONDS: Final = 0.25

@@ -84,6 +84,18 @@ MUTANTS = (
         "claim/test_commits.py::test_the_confirmation_locks_a_row_so_that_its_commit_has_to_wait",
     ),
     Mutant(
+        "answer-budget",
+        "A claim's answer fits into the socket's buffer, so that a silent worker keeps no lock.",
+        SqlStatement("claim", "THEN payloads.args END", "THEN payloads.args ELSE (run).args::text END"),
+        "claim/test_large_answers.py::test_the_answer_to_a_workers_largest_claim_fits_into_a_socket_buffer",
+    ),
+    Mutant(
+        "payloads-fenced",
+        "A lease that has ended before its payloads are read is dropped.",
+        SqlStatement("claimed_payloads", "AND run.claim_token IS NOT DISTINCT FROM lease.claim_token", ""),
+        "claim/test_large_answers.py::test_a_run_that_is_cancelled_before_its_payloads_are_read_does_not_start_and_frees_its_key",
+    ),
+    Mutant(
         "cas-policy",
         "A write to the policy with a stale version changes nothing.",
         PythonFunction(

@@ -1,0 +1,13 @@
+-- The fields of the lease of `run` that can be large.
+SELECT
+    (run).args::text AS args,
+    (run).kwargs::text AS kwargs,
+    (run).state::text AS state,
+    (run).pending_signals::text AS signals,
+    (run).errors::text AS errors,
+    (run).worker_ids::text AS worker_ids,
+    (run).trace_context,
+    (
+        SELECT part.isolation::text FROM tenantfair_partition AS part
+        WHERE part.scope_key = (run).scope_key AND part.isolation IS NOT NULL
+    ) AS isolation

@@ -125,9 +125,22 @@ def _put_back_batch(database: Database, backlogs: list[_Backlog]) -> None:
 
 
 def set_aside_behind(database: Database, lanes: set[Lane]) -> Iterator[None]:
-    """Take the lanes in which claims have met a paused task out of `lanes`, and go through each."""
-    while lanes:
-        yield from set_aside(database, lanes.pop())
+    """Go through the lanes in which claims have met a paused task, and take each out of `lanes` as it begins.
+
+    Tenants take turns, batch by batch. Another thread may add lanes meanwhile.
+    """
+
+    def walk(lane: Lane) -> Iterator[None]:
+        lanes.discard(lane)
+        yield from set_aside(database, lane)
+
+    walks: dict[str, Iterator[None]] = {}
+    while walks := {lane.scope_key: walk(lane) for lane in lanes.copy()} | walks:
+        for scope_key in list(walks):
+            try:
+                yield next(walks[scope_key])
+            except StopIteration:
+                del walks[scope_key]
 
 
 def finish(batches: Iterator[None]) -> None:

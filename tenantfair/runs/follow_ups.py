@@ -1,6 +1,6 @@
 """Gives an absorbed enqueue a run of its own if the key's run started before that enqueue was committed.
 
-The two versions of `sql/runs/tenantfair_follow_up` have the rules.
+`tenantfair_follow_up_on` has the rules.
 """
 
 from __future__ import annotations
@@ -12,11 +12,13 @@ from typing import Final
 from django.db import DatabaseError
 
 from tenantfair.db import Database, sqlstates, wakeups
+from tenantfair.runs import turns
 from tenantfair.runs.new import Columns
 
 # A follow-up gets a new id, and the database computes its times.
 _TIMES: Final = ("run_after", "delay", "expires_at", "expires_in")
 _NOT_KEPT: Final = frozenset({"run_id", *_TIMES})
+_BATCH: Final = 200
 
 
 def record(database: Database, rows: Sequence[Columns]) -> None:
@@ -36,21 +38,25 @@ def create_in_batches(database: Database) -> Iterator[int]:
     if database.in_transaction:
         # As in a test. The keys of its own debounced runs must not look free.
         database.execute("take_keys")
-    # Later records are left to the next pass. Otherwise a steady stream would keep this one from ending.
-    passed, last = 0, database.value("last_absorbed") or 0
-    while passed is not None and passed < last:
-        before = passed
+    for shares in turns.rounds(database, "absorbed_ids", _BATCH):
+        yield from _follow_up(database, sorted(pk for share in shares.values() for pk in share))
+
+
+def _follow_up(database: Database, ids: list[int]) -> Iterator[int]:
+    while ids:
+        passed = 0
         try:
             with database.short_transaction():
-                passed, created = database.one("follow_up", {"after": before})
+                passed, created = database.one("follow_up", {"ids": ids[:_BATCH]})
                 if created:
                     wakeups.request(database.alias)
         except DatabaseError as error:
             # Only the commit is excused, as for a locked count or a deferred constraint of the project's.
             # Later tenants go on, and the next pass tries again.
-            if passed == before or sqlstates.is_unavailable(error):
+            if not passed or sqlstates.is_unavailable(error):
                 raise
             created = 0
+        del ids[:passed]
         yield created
 
 

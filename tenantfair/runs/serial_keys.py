@@ -16,6 +16,7 @@ from django.db.models import QuerySet
 from tenantfair.claim.records import Lease
 from tenantfair.db import Database, plans, sqlstates, wakeups
 from tenantfair.models import Run
+from tenantfair.runs import turns
 
 # The runs behind a holder are counted up to this number.
 BEHIND_LIMIT: Final = 10_000
@@ -23,9 +24,10 @@ _BATCH_KEYS: Final = 100
 
 
 def pass_on_in_batches(database: Database, now: datetime | None = None) -> Iterator[None]:
-    """Try the open handovers again. A tenant's locked count or refused write delays no other tenant."""
+    """Try the open handovers again. A tenant's backlog, locked count or refused write stops no other."""
     refusal: DatabaseError | None = None
-    for scope_key, keys in database.rows("due_handovers", {"now": now, "size": _BATCH_KEYS}):
+    rounds = turns.rounds(database, "due_handovers", _BATCH_KEYS, now=now)
+    for scope_key, keys in (turn for shares in rounds for turn in shares.items()):
         try:
             with database.short_transaction():
                 note(database, scope_key, keys, now)

@@ -122,6 +122,21 @@ def backlog(bench):
             yield _rate_row(f"{who}, demand {demand}", *_rates(times, demand))
 
 
+def busy(bench):
+    """Each tenant has a backlog and two runs in progress, so all of them borrow."""
+    sizes, sides = (1, bench.size(100, least=2), bench.size(1000, least=3)), []
+    for tenants in sizes:
+        for client in bench.both(SHARE="slots"):
+            _with_backlog(client, tenants, 20 * tenants + 200).hold_runs(2 * tenants)
+            sides.append(partial(client.time_busy_claims, 10, 6))
+    times = bench.alternate(*sides, rounds=8, warm_up=False)
+    yield _time_row("a worker's claim beside 1 busy tenant", *times[:2])
+    for tenants, new, old, target in zip(sizes[1:], times[2::2], times[3::2], (2.5, None), strict=True):
+        what = f"a worker's claim among {tenants:,} busy tenants"
+        yield _time_row(what, new, old)
+        yield ratio(what, new, "1 busy tenant", times[0], at_most=target)
+
+
 def depth(bench):
     few, many = bench.size(10_000, least=1000), bench.size(1_000_000)
     sides = [
@@ -362,7 +377,7 @@ def isolation(bench):
         yield _time_row(f"worker CPU for a run: {what}", new, old)
 
 
-_CLAIMS = (capped, cancelled, dormant, steady, backlog, depth, options, priority, clients, snapshot)
+_CLAIMS = (capped, cancelled, dormant, steady, backlog, busy, depth, options, priority, clients, snapshot)
 _WRITES = (writes, request, cancel, batch, keys)
 _WORKERS = (worker, computing, reserve, fleet, connections, limits, memory, crash, pool, idle, isolation)
 WORKLOADS = {each.__name__: each for each in (noise, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}

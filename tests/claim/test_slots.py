@@ -4,6 +4,7 @@ from collections import Counter
 
 import pytest
 
+from tests.claim.plans import LIVE, QUEUED, fill
 from tests.support.claims import at
 
 
@@ -76,3 +77,35 @@ def test_a_groups_live_claims_count_together(domain):
     for name in ("x", "y", "a"):
         domain.queued(name, 10)
     assert Counter(domain.claim(8).scopes) == {"a": 4, "x": 2, "y": 2}
+
+
+def calls_of_a_claim(domain, demand, reserve):
+    """Count the calls of each function, in a claim that is rolled back."""
+    session = domain.session()
+    with session.transaction(force_rollback=True):
+        session.execute("SET LOCAL track_functions = 'all'")
+        claim = "SELECT tenantfair_claim_queues(%s, %s, %s, 5, NULL, false, NULL, %s)"
+        session.execute(claim, [at(0), at(-60), demand, reserve])
+        return Counter(
+            dict(session.execute("SELECT funcname, calls FROM pg_stat_xact_user_functions").fetchall())
+        )
+
+
+def make_busy(domain, tenants):
+    fill(domain, f"'t' || n % {tenants}", LIVE, tenants)
+    fill(domain, f"'t' || n % {tenants}", QUEUED, 20 * tenants)
+
+
+def test_a_claim_calls_no_function_for_each_borrower(domain):
+    make_busy(domain, 3)
+    among_few = calls_of_a_claim(domain, 11, reserve=10)
+    make_busy(domain, 30)
+    assert among_few["tenantfair_plan_loans"] == 1
+    assert calls_of_a_claim(domain, 11, reserve=10) == among_few
+
+
+def test_a_claim_makes_no_plan_that_must_be_empty(domain):
+    make_busy(domain, 3)
+    domain.queued("quiet")
+    calls = calls_of_a_claim(domain, 11, reserve=10)
+    assert (calls["tenantfair_plan_turns"], calls["tenantfair_plan_loans"]) == (1, 0)

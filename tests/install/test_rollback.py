@@ -117,7 +117,6 @@ def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, n
 def test_a_poll_that_waits_for_the_reverse_of_a_migration_succeeds(alias):
     migrate(alias)
     policy.synchronize(using=alias)
-    migrate(alias, "0017")
     Run.objects.using(alias).create(tenant_id="a", task_path="shop.task", wake_at=Now())
     connection.ensure_connection()
 
@@ -125,7 +124,9 @@ def test_a_poll_that_waits_for_the_reverse_of_a_migration_succeeds(alias):
         connections[alias].connect()
         return claim.next_claim_in(using=alias)
 
-    for target in ("0016", "0015", "0014", "0013"):
+    for target in ("0019", "0018", "0016", "0015", "0014", "0013"):
+        if target == "0016":
+            migrate(alias, "0017")  # drops an index concurrently, for which no poll waits
         with transaction.atomic(alias):
             migrate(alias, target)
             poll = in_django_thread(check)

@@ -189,6 +189,24 @@ def test_what_a_resume_misses_is_put_back_later():
     assert started() == [moving, moved_by_0_2_0]
 
 
+def test_tenants_take_turns_in_being_set_aside_however_many_lanes_they_have(monkeypatch):
+    monkeypatch.setattr(aside, "BATCH", 2)
+    policy.pause_task(report)
+    for priority in range(3):
+        enqueue(number=6, priority=priority)
+    enqueue(number=4, tenant="globex")
+    lanes = {aside.Lane("acme", "default", priority) for priority in range(3)}
+
+    steps = aside.set_aside_behind(DATABASE, lanes)
+    next(steps)
+    lanes.add(aside.Lane("globex", "default", 0))
+    aside.finish(islice(steps, 4))
+
+    assert (aside_count(), Run.objects.filter(aside.is_aside(REPORT), tenant_id="globex").count()) == (10, 4)
+    aside.finish(steps)
+    assert (aside_count(), lanes) == (22, set())
+
+
 def test_tenants_and_tasks_take_turns_in_a_resume(monkeypatch):
     monkeypatch.setattr(aside, "BATCH", 4)
     enqueue(number=20)

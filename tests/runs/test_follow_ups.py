@@ -230,8 +230,36 @@ def test_a_batch_is_followed_up_in_its_order_for_every_tenant():
             runs.cancel_many(tenant_id=tenant)
 
     assert (records(), follow_ups.create_all(DATABASE)) == (600, 600)
-    queued = Run.objects.filter(finished_at=None).order_by("pk").values_list("args", flat=True)
+    queued = Run.objects.filter(finished_at=None).order_by("tenant_id", "pk").values_list("args", flat=True)
     assert [args[0] for args in queued] == list(range(1000, 1600))
+
+
+def test_tenants_take_turns_and_a_follow_up_that_becomes_due_joins_them(monkeypatch):
+    monkeypatch.setattr(follow_ups, "_BATCH", 2)
+    new = [NewRun(task=add, args=[1], tenant_id=name, unique_key=key) for key, name in enumerate("aaaaaabc")]
+    runs.enqueue_many(new)
+    with request(lambda: runs.enqueue_many(new)):
+        runs.cancel_many(tenant_id="a"), runs.cancel_many(tenant_id="b")
+        (under_way,) = claim_due(1).leases
+
+    steps = follow_ups.create_in_batches(DATABASE)
+    assert list(islice(steps, 2)) == [2, 1]
+    runs.finish([runs.Completed(under_way, None)])
+    list(steps)
+
+    created = Run.objects.filter(finished_at=None).order_by("pk")
+    assert "".join(created.values_list("tenant_id", flat=True)) == "aabaacaa"
+
+
+def test_the_function_of_earlier_workers_goes_by_ids():
+    enqueue(), enqueue(tenant_id="globex")
+    with request(lambda: (enqueue(), enqueue(tenant_id="globex"))):
+        drain()
+    [(_, [last])] = DATABASE.rows("absorbed_ids", {"known": ["acme"]})
+    call = "SELECT * FROM tenantfair_follow_up(%s)"
+    with connection.cursor() as cursor:
+        answers = [cursor.execute(call, [after]).fetchone() for after in (0, last - 1, last)]
+    assert answers == [(last - 1, 1), (last, 1), (None, 0)]
 
 
 def test_a_pass_ends_though_records_keep_coming():

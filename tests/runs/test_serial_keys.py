@@ -423,3 +423,24 @@ def test_the_way_back_is_refused_while_a_run_is_behind():
         connection.connection.execute(load("require_no_run_behind"))
     runs.cancel(second)
     connection.connection.execute(load("require_no_run_behind"))
+
+
+def test_a_handover_that_becomes_due_does_not_wait_for_another_tenants_backlog(monkeypatch):
+    monkeypatch.setattr(serial_keys, "_BATCH_KEYS", 1)
+
+    def cancel_holders(tenant, keys):
+        for key in 2 * keys:
+            enqueue(key, tenant)
+        for lease in claim():
+            if lease.tenant_id == tenant:
+                runs.cancel(lease.run_id)
+
+    policy.put_override("acme", 10)
+    cancel_holders("acme", "abc")
+    steps = serial_keys.pass_on_in_batches(DATABASE, timezone.now() + HOUR)
+    next(steps)
+    cancel_holders("globex", "a")
+    list(steps)
+
+    holders = Run.objects.filter(finished_at=None, key_held_since__isnull=False).order_by("key_held_since")
+    assert [run.tenant_id for run in holders] == ["acme", "globex", "acme", "acme"]

@@ -622,6 +622,14 @@ CREATE FUNCTION tenantfair_absorb(p_runs jsonb)
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_absorbed_ids(p_known text[])
+    RETURNS TABLE(tenant text, ids bigint[])
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_bitmapscan=off
+    SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_actor()
     RETURNS text
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
@@ -1004,6 +1012,16 @@ CREATE FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT crea
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_follow_up_on(p_ids bigint[], OUT passed integer, OUT created integer)
+    RETURNS record
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_bitmapscan=off
+    SET enable_seqscan=off
+    SET lock_timeout=1ms
+    SET plan_cache_mode=force_generic_plan
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_forget_absorbed()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
@@ -1307,6 +1325,11 @@ CREATE FUNCTION tenantfair_next_turn(p_parent text)
     SET enable_seqscan=off
     SET enable_sort=off
     SET jit=off;
+
+
+CREATE FUNCTION tenantfair_nudged(p_after bigint, p_until bigint, p_queues text[], p_eras bigint[])
+    RETURNS TABLE(ring_position bigint)
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_nudged_queues(p_except jsonb)

@@ -75,6 +75,7 @@ def test_a_role_without_grants_is_refused_as_documented_or_writes_nothing(cursor
     # A free key and an absorbed enqueue leave a follow-up to create.
     Run.objects.filter(run_id=holder).update(unique_key=None)
     samples = {
+        "bigint[]": "{1}",
         "text": "acme",
         "text[]": "{acme}",
         "uuid": batch_id,

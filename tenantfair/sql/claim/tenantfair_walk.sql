@@ -35,6 +35,8 @@ DECLARE
     v_is_cut  boolean;
     v_timers  bigint;
     v_is_empty boolean;
+    -- Whether the last plan has brought every waiting tenant up to its share.
+    v_all_borrow boolean;
     v_count   integer;
     v_done    boolean;
 BEGIN
@@ -69,6 +71,10 @@ BEGIN
             -- Neither turns nor loans are left.
             v_plan := NULL;
             v_lends := true;
+        ELSIF v_all_borrow OR v_lends AND v_demand <= p_reserve THEN
+            -- This plan would be empty, and making it would read every borrower.
+            v_plan := NULL;
+            v_all_borrow := false;
         ELSIF v_lends THEN
             v_plan := tenantfair_plan_loans(v_demand - p_reserve, v_grants, v_refused, p_request);
         ELSE
@@ -103,6 +109,11 @@ BEGIN
                 RETURN QUERY SELECT * FROM tenantfair_trace_rows(v_plan, v_picked, v_denials, v_call);
             END IF;
             IF NOT v_lends THEN
+                IF v_plan.is_whole AND p_policy.share = 'slots' AND v_picked.granted = v_plan.shares
+                    AND v_cursor.turn_used = 0 AND v_ended.has_moved IS NOT TRUE
+                THEN
+                    v_all_borrow := NOT EXISTS (SELECT FROM unnest(v_picked.picks) WHERE is_poison);
+                END IF;
                 v_cursor := tenantfair_advance(v_cursor, v_plan, v_picked, v_demand = 0);
             END IF;
 

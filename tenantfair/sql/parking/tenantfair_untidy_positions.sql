@@ -11,15 +11,21 @@ BEGIN
         -- Writes nudge every queue, so theirs are the nudges that an empty set of queues sees.
         FROM tenantfair_ring(0, tenantfair_lap_end(), '{}') AS ring
         CROSS JOIN LATERAL (
-            SELECT count(*) AS nudges, array_agg(DISTINCT scope_key) AS scopes
-            FROM (
+            SELECT ARRAY (
                 SELECT scope_key FROM tenantfair_nudge
                 WHERE era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(era) = 0 AND ring_position = ring.ring_position
                 LIMIT 64
-            ) AS nudge
-        ) AS named
-        WHERE named.nudges = 64 OR EXISTS (
-            SELECT FROM unnest(named.scopes) AS tenant (scope_key)
+            )
+            OFFSET 0
+        ) AS named (scopes)
+        WHERE cardinality(named.scopes) = 64 OR EXISTS (
+            SELECT FROM (
+                SELECT named.scopes[1]
+                UNION ALL
+                -- Without a group they all name one tenant, and nothing needs sorting.
+                SELECT * FROM (SELECT DISTINCT unnest(named.scopes) OFFSET 0) AS member WHERE named.scopes[1] <> ANY (named.scopes)
+                OFFSET 0
+            ) AS tenant (scope_key)
             WHERE ring.ring_position <> (SELECT turn.ring_position FROM tenantfair_turn_of(tenant.scope_key) AS turn)
         )
     );

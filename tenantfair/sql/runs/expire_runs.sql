@@ -1,7 +1,7 @@
 -- Cancels the first runs of one tenant that have not started in time. It skips those that are locked or moving.
 -- Of the runs of batches, it takes those of `batches` batches at most.
 --
--- It does not name claim_token, so the enqueues that a run has absorbed are not withdrawn (tenantfair_follow_up).
+-- It does not name claim_token, so the enqueues that a run has absorbed are not withdrawn (tenantfair_follow_up_on).
 
 UPDATE tenantfair_run
 SET

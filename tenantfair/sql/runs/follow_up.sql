@@ -1,1 +1,1 @@
-SELECT passed, created FROM tenantfair_follow_up(%(after)s::bigint)
+SELECT passed, created FROM tenantfair_follow_up_on(%(ids)s::bigint[])

@@ -25,9 +25,10 @@ DECLARE
 BEGIN
     IF c_in_lap < p_limit THEN
         v_next_end := tenantfair_lap_end();
-        -- With nothing left in this lap, the next one reaches the tenants beyond its end.
+        -- With nothing left in this lap, the next one reaches the tenants beyond its end, if there are any.
         v_visits := v_visits || tenantfair_scan(
-            0, CASE c_in_lap WHEN 0 THEN v_next_end ELSE c_after END, p_limit - c_in_lap, false, p_share, p_request
+            0, CASE WHEN c_in_lap = 0 AND v_next_end <> p_cursor.lap_end THEN v_next_end ELSE c_after END,
+            p_limit - c_in_lap, false, p_share, p_request
         );
         v_is_whole := cardinality(v_visits) < p_limit AND (c_in_lap = 0 OR v_next_end - 32 <= p_cursor.lap_end);
         IF v_is_whole AND p_share = 'starts' AND p_cursor.turn_used = 0 AND v_visits <> '{}' THEN

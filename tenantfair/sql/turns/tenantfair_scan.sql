@@ -20,8 +20,9 @@ BEGIN
             ring.ring_position, place.scope_key, part.partition,
             part.scope_key IS NULL AND place.scope_key IS NOT NULL,
             coalesce(part.weight, 1), coalesce(part.running, 0), part.lent_at,
-            -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it.
-            part.scope_key IS NOT NULL AND EXISTS (
+            -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it. Before a loan,
+            -- tenantfair_untidy_positions has seen to that.
+            NOT p_borrowers AND part.scope_key IS NOT NULL AND EXISTS (
                 SELECT FROM tenantfair_nudge AS nudge
                 WHERE nudge.era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(nudge.era) = 0
                     AND nudge.ring_position = ring.ring_position
@@ -39,9 +40,12 @@ BEGIN
                 CASE WHEN (group_key <> scope_key) IS NOT TRUE THEN ctid END AS partition,
                 CASE
                     WHEN p_share <> 'slots' THEN NULL
-                    WHEN p_borrowers OR group_key IS NOT NULL THEN tenantfair_running(scope_key, p_request)
+                    WHEN group_key IS NOT NULL THEN tenantfair_running(scope_key, p_request)
                     -- A turn passes a borrower, however many claims it has.
-                    ELSE cardinality(ARRAY (SELECT true FROM tenantfair_live_claims(place.scope_key, p_request) LIMIT weight))
+                    ELSE cardinality(ARRAY (
+                        SELECT true FROM tenantfair_live_claims(place.scope_key, p_request)
+                        LIMIT CASE WHEN NOT p_borrowers THEN weight END
+                    ))
                 END AS running
             -- Read backwards: behind an old snapshot, dead versions pile up before the newest.
             FROM tenantfair_partition WHERE scope_key BETWEEN place.scope_key AND place.scope_key

@@ -1,6 +1,6 @@
 """tenantfair, as the working tree or as the last release: PYTHONPATH decides which.
 
-It uses only the public API and the tables, so that it runs on both.
+It uses only the public API, the tables and a worker's connections, so that it runs on both.
 """
 
 import json
@@ -48,6 +48,7 @@ from tenantfair.backend import for_tenant
 from tenantfair.compat import task
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.models import Run, WorkerStatus
+from tenantfair.worker.connections import WorkerConnections
 
 _local = threading.local()
 _preferences = cycle(["ready", "expired"])
@@ -231,6 +232,26 @@ def time_refills(demand, repeats):
         times.append(milliseconds)
         _held.extend(leases)
     return mean(times)
+
+
+def time_busy_claims(reserve, repeats):
+    """End one of the held runs, and time the claim for its thread and the reserve, in a worker's session."""
+    own, times = WorkerConnections("default", "bench"), []
+    own.probe()
+    with own.own():
+        for _ in range(2 * repeats):
+            _finish([_held.pop(_random.randrange(len(_held)))])
+            milliseconds, batch = timed(lambda: claim.claim_due(1 + reserve, reserve=reserve))
+            (lease,) = batch.leases
+            _held.append(lease)
+            times.append(milliseconds)
+    # The first half has warmed the session up.
+    return median(times[repeats:])
+
+
+def hold_runs(number):
+    """Claim and hold `number` runs."""
+    _held.extend(_timed_fill(number, number)[1])
 
 
 def first_grant(repeats):

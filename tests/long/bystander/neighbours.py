@@ -12,6 +12,8 @@ from django.utils import timezone
 from tenantfair import policy, runs
 from tenantfair.models import PeriodicTask, Run
 from tests.long.bystander.tasks import debounced, misbehave, overrun, pausable, work
+from tests.support.db.rows import result
+from tests.support.db.threads import in_django_thread
 
 NEIGHBOUR, BYSTANDER = "neighbour", "other"
 THREADS = 20
@@ -125,6 +127,22 @@ def debounces(scene):
     for _ in range(2):
         flood(scene.size, debounced, each=lambda number: {"args": [number, scene.never]})
     runs.enqueue(debounced, args=[1], tenant_id=BYSTANDER)
+
+
+@row
+def needs_follow_ups(scene):
+    def ask():
+        flood(scene.size, work, run_after="1d", each=lambda number: {"unique_key": number})
+        runs.enqueue(work, tenant_id="later", run_after="1d", unique_key=1)
+
+    keyed = Run.objects.filter(unique_key__isnull=False, scope_key__in=[NEIGHBOUR, "later"], finished_at=None)
+    ask()
+    with transaction.atomic():
+        ask()
+        # The runs that have absorbed these enqueues end before the commit.
+        result(in_django_thread(lambda: [runs.cancel_many(tenant_id=each) for each in (NEIGHBOUR, "later")]))
+    scene.until(lambda: keyed.count() > scene.size, "all have been followed up")
+    assert last(of("later"), "pk") < last(of(NEIGHBOUR), "pk")
 
 
 @row

@@ -18,7 +18,7 @@ MUTANTS = (
     Mutant(
         "slots",
         "Where slots are shared, a tenant's live claims count against its share.",
-        SqlFunction("tenantfair_running", "SELECT count(*)", "SELECT least(count(*), 1)"),
+        SqlFunction("tenantfair_scan", "CASE WHEN NOT p_borrowers THEN weight END", "weight"),
         "claim/test_slots.py::test_threads_go_to_the_fewest_running_per_weight",
     ),
     Mutant(

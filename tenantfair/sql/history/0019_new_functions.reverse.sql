@@ -1,0 +1,7 @@
+-- Written by `make sql`; do not edit.
+
+DROP FUNCTION tenantfair_absorbed_ids;
+
+DROP FUNCTION tenantfair_follow_up_on;
+
+DROP FUNCTION tenantfair_nudged;

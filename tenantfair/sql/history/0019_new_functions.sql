@@ -1,0 +1,139 @@
+-- Written by `make sql`; do not edit.
+
+CREATE OR REPLACE FUNCTION tenantfair_absorbed_ids(p_known text[])
+    RETURNS TABLE (tenant text, ids bigint[])
+    LANGUAGE plpgsql
+    STABLE
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+    SET enable_seqscan = off
+    SET enable_bitmapscan = off
+AS $tenantfair_absorbed_ids$
+BEGIN
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT'::text) THEN
+        RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    tenant := (SELECT scope_key FROM tenantfair_absorbed ORDER BY scope_key LIMIT 1);
+    WHILE tenant IS NOT NULL LOOP
+        IF tenant <> ALL (p_known) THEN
+            -- The fence keeps the planner from reading all tenants' rows in the order of their ids.
+            ids := ARRAY (SELECT id FROM (SELECT id FROM tenantfair_absorbed WHERE scope_key = tenant OFFSET 0) AS own ORDER BY id);
+            RETURN NEXT;
+        END IF;
+        tenant := (SELECT scope_key FROM tenantfair_absorbed WHERE scope_key > tenant ORDER BY scope_key LIMIT 1);
+    END LOOP;
+END
+$tenantfair_absorbed_ids$;
+
+CREATE OR REPLACE FUNCTION tenantfair_follow_up_on(p_ids bigint[], OUT passed integer, OUT created integer)
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+    SET plan_cache_mode = force_generic_plan
+    SET enable_seqscan = off
+    SET enable_bitmapscan = off
+    -- An open transaction may have taken a key that looks free. The enqueue then stays for a later call.
+    SET lock_timeout = '1ms'
+AS $tenantfair_follow_up_on$
+DECLARE
+    v_next    record;
+    v_scope   text;
+    v_run     jsonb;
+    v_columns text;
+    v_count   integer;
+BEGIN
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT, INSERT, UPDATE'::text) THEN
+        RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    passed := cardinality(p_ids);
+    created := 0;
+    FOR v_next IN
+        SELECT given.place, absorbed.id, absorbed.scope_key, found.*
+        FROM unnest(p_ids) WITH ORDINALITY AS given (id, place)
+        CROSS JOIN LATERAL (SELECT * FROM tenantfair_absorbed WHERE id = given.id LIMIT 1) AS absorbed
+        LEFT JOIN LATERAL (
+            SELECT
+                holder.id AS holder,
+                tenantfair_starts_afresh(holder.wake_at, holder.state) AND holder.moving_to IS NULL AS will_be_seen,
+                CASE WHEN (holder.started_at < holder.expires_at) IS NOT TRUE THEN holder.expires_at END AS expires_at
+            FROM tenantfair_run AS holder
+            WHERE holder.unique_key = absorbed.unique_key
+                AND holder.scope_key = absorbed.scope_key
+                AND holder.task_path = absorbed.task_path
+                AND holder.finished_at IS NULL
+            LIMIT 1
+        ) AS found ON true
+        ORDER BY given.place
+    LOOP
+        IF v_next.will_be_seen IS NULL AND v_next.scope_key <> v_scope THEN
+            passed := v_next.place - 1;
+            RETURN;
+        END IF;
+        CONTINUE WHEN v_next.will_be_seen IS FALSE AND NOT tenantfair_is_covered(v_next.id);
+        BEGIN
+            SELECT run INTO v_run FROM tenantfair_absorbed WHERE id = v_next.id FOR UPDATE SKIP LOCKED;
+            CONTINUE WHEN NOT FOUND;
+            IF v_next.will_be_seen IS NULL THEN
+                -- Built from the enqueue's own columns, so that a new column needs no new version of this function.
+                SELECT string_agg(quote_ident(name), ', ') INTO v_columns FROM jsonb_object_keys(v_run) AS name;
+                EXECUTE 'INSERT INTO tenantfair_run (' || v_columns || ') SELECT ' || v_columns
+                    || ' FROM pg_catalog.jsonb_populate_record(NULL::tenantfair_run, $1) ON CONFLICT DO NOTHING'
+                USING v_run;
+                GET DIAGNOSTICS v_count = ROW_COUNT;
+                CONTINUE WHEN v_count = 0;
+                created := created + 1;
+                v_scope := v_next.scope_key;
+            ELSIF v_next.will_be_seen AND v_next.expires_at < coalesce(v_run ->> 'expires_at', 'infinity')::timestamptz
+                AND NOT tenantfair_is_covered(v_next.id)
+            THEN
+                CONTINUE WHEN NOT tenantfair_put_off_expiry(v_next.holder, (v_run ->> 'expires_at')::timestamptz);
+            END IF;
+            DELETE FROM tenantfair_absorbed WHERE id = v_next.id;
+        EXCEPTION
+            WHEN lock_not_available THEN NULL;
+            -- The project's constraints or triggers refuse this run. Those behind it must still get theirs.
+            WHEN integrity_constraint_violation OR data_exception OR raise_exception THEN
+                RAISE WARNING 'row % of tenantfair_absorbed cannot become a run: SQLSTATE %', v_next.id, SQLSTATE;
+        END;
+    END LOOP;
+END
+$tenantfair_follow_up_on$;
+
+CREATE OR REPLACE FUNCTION tenantfair_nudged(p_after bigint, p_until bigint, p_queues text[], p_eras bigint[])
+    RETURNS TABLE (ring_position bigint)
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_nudged$
+    WITH RECURSIVE walk (after, step, best, until, eras, queues) AS (
+        SELECT p_after, 0, NULL::bigint, p_until, p_eras, ''::text || p_queues
+        UNION ALL
+        SELECT
+            CASE WHEN is_last THEN found.best ELSE after END,
+            CASE WHEN is_last THEN 0 ELSE step + 1 END,
+            CASE WHEN NOT is_last THEN found.best END,
+            until, eras, queues
+        FROM walk
+        CROSS JOIN LATERAL (
+            SELECT coalesce(CASE
+                WHEN p_queues IS NULL THEN (
+                    SELECT ring_position FROM tenantfair_nudge
+                    WHERE era = eras[1 + step] AND num_nulls(era) = 0
+                        AND ring_position > after AND ring_position <= coalesce(walk.best - 1, until)
+                    ORDER BY ring_position LIMIT 1
+                )
+                ELSE (
+                    SELECT ring_position FROM tenantfair_nudge
+                    WHERE era = eras[1 + step / cardinality(queues)] AND queue_name = queues[1 + mod(step, cardinality(queues))]
+                        AND ring_position > after AND ring_position <= coalesce(walk.best - 1, until)
+                    ORDER BY ring_position LIMIT 1
+                )
+            END, walk.best)
+            OFFSET 0
+        ) AS found (best)
+        CROSS JOIN LATERAL (
+            SELECT (found.best = after + 1 OR step + 1 >= cardinality(eras) * cardinality(queues)) IS TRUE
+        ) AS lookup (is_last)
+        WHERE after < until
+    )
+    SELECT after FROM walk WHERE step = 0 AND after > p_after
+$tenantfair_nudged$;

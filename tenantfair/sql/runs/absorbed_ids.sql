@@ -1,0 +1,1 @@
+SELECT tenant, ids FROM tenantfair_absorbed_ids(%(known)s::text[])

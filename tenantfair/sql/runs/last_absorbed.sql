@@ -1,1 +1,0 @@
-SELECT tenantfair_last_absorbed()

@@ -61,7 +61,7 @@ def explain(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None =
         return _explain_batch(wanted, databases.get(alias))
 
     found = databases.search(explain_on, using)
-    return replace(found, held_by=None) if owned else found
+    return replace(found, held_by=None, reserve_workers=()) if owned else found
 
 
 def explain_tenant(tenant_id: TenantKey | None, *, using: str | None = None) -> Explanation:

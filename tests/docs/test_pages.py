@@ -56,7 +56,11 @@ pytestmark = pytest.mark.slow
 REFERENCE = DOCS / "reference"
 COMMANDS = REFERENCE / "commands.md"
 PYTHON = REFERENCE / "python.md"
-SETTINGS = {field.name.upper(): field for field in fields(conf.Settings) if field.name != "frameworks"}
+SETTINGS = {
+    field.name.upper(): field
+    for field in fields(conf.Settings)
+    if field.name not in ("frameworks", "automatic")
+}
 
 
 def firsts(rows: list[list[str]]) -> list[str]:

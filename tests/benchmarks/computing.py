@@ -10,10 +10,12 @@ from tests.benchmarks.workers import compare, read_log, running_worker, wait_unt
 from tests.support.releases import LAST_RELEASE
 
 FLOODS = (1, 8)
-# More than any side finishes. Each logs ten parts.
-IMPORTS, PARTS = 400, 10
+# The floods' runs in all, which are more than any side finishes, and the rows of each.
+IMPORTS = (400, 150_000)
 # Celery has to finish them before a quiet task starts.
-PEER_IMPORTS = 48
+PEER_IMPORTS = (48, 70_000)
+# How many lines each of them logs.
+PARTS = 10
 QUIET_RUNS, QUIET_GAP = 21, 0.4
 _OURS = (None, "--drain-timeout=0")
 
@@ -58,12 +60,13 @@ def beside_prefork(bench, broker):
 
 def measure(bench, new_client, arguments, floods, imports=IMPORTS, series=2):
     """Send quiet runs to an idle worker, and `series` times more beside the floods."""
+    runs, rows = imports
     with bench.scope(), running_worker(bench, client := new_client(), *arguments) as (worker, log):
         wait_until_ready(client, worker, log, "enqueue_report")
         idle = _time_quiet_runs(bench, client, worker, log, QUIET_GAP / 4)
         began = time.time()
         for number in range(floods):
-            client.enqueue_imports(f"flood{number}", imports // floods)
+            client.enqueue_imports(f"flood{number}", runs // floods, rows)
         time.sleep(1)
         busy = [_time_quiet_runs(bench, client, worker, log, QUIET_GAP) for _ in range(series)]
         lines = read_log(log, (1 + series) * bench.size(QUIET_RUNS) + 2, worker)

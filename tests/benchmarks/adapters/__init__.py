@@ -5,7 +5,7 @@ and `work(slots)`, and a task that calls `record()`. Those with coroutines also 
 a task that awaits `nap()`, and those with Django have `enqueue_reads(runs)`, for one that calls `read_row()`.
 For fairness, `enqueue_flood(tenant, lengths)` sends tasks that log their end, and `enqueue_quiet(tenant)` a
 no-op. `enqueue_same(tenant)` sends the floods' task, which then logs its start instead.
-`enqueue_imports(tenant, runs)` is for `parse_rows()`, and `enqueue_report(tenant)` for `read_ten_rows()`.
+`enqueue_imports(tenant, runs, rows)` is for `parse_rows()`, and `enqueue_report(tenant)` for ten queries.
 Functions named `time_*` return milliseconds.
 """
 
@@ -61,10 +61,10 @@ def read_ten_rows(enqueued_at):
     record(enqueued_at)
 
 
-def parse_rows():
-    """Parse CSV in Python for about half a second of CPU. Log each tenth, which gives a steady rate."""
+def parse_rows(rows):
+    """Parse CSV in Python. Log each tenth, which gives a steady rate."""
     for _ in range(10):
-        lines = (f"{number},customer {number},{number / 7:.2f}" for number in range(15_000))
+        lines = (f"{number},customer {number},{number / 7:.2f}" for number in range(rows // 10))
         sum(float(row["amount"]) for row in csv.DictReader(lines, ["id", "name", "amount"]))
         record(0)
 

@@ -17,8 +17,8 @@ def reading():
 
 
 @app.task(name="importing")
-def importing():
-    parse_rows()
+def importing(rows):
+    parse_rows(rows)
 
 
 @app.task(name="reporting")
@@ -30,9 +30,9 @@ def install():
     call_command("migrate", verbosity=0)
 
 
-def enqueue_imports(tenant, runs):
+def enqueue_imports(tenant, runs, rows):
     for _ in range(runs):
-        importing.delay()
+        importing.delay(rows)
 
 
 def enqueue_report(tenant):

@@ -96,8 +96,8 @@ def sleeping(seconds, enqueued_at=0):
 
 
 @task
-def importing():
-    parse_rows()
+def importing(rows):
+    parse_rows(rows)
 
 
 @task
@@ -465,8 +465,8 @@ def enqueue_same(tenant):
     for_tenant(sleeping, tenant).enqueue(1, time.time())
 
 
-def enqueue_imports(tenant, number):
-    runs.enqueue_many([runs.NewRun(task=importing, tenant_id=tenant)] * number)
+def enqueue_imports(tenant, number, rows):
+    runs.enqueue_many([runs.NewRun(task=importing, args=[rows], tenant_id=tenant)] * number)
 
 
 def enqueue_report(tenant):

@@ -45,7 +45,7 @@ from tenantfair.execution.sessions import task as sessions
 from tenantfair.execution.sessions import turns
 from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.execution.tracing import traced
-from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry
+from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Yielded
 from tenantfair.runs.log_facts import about, end_facts, end_line
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
@@ -315,9 +315,11 @@ class _Execution:
             return result()
         except TaskTimeout as error:
             ended = _ended_by(error.__cause__)
-            if not (ended and self.attempt.may_end_late(ended.outcome)):
-                raise
-            raise AttemptEnded(ended.outcome) from error
+            if ended and self.attempt.may_end_late(ended.outcome):
+                raise AttemptEnded(ended.outcome) from error
+            if ended and isinstance(ended.outcome, Yielded):
+                error.add_note("It has yielded, but its state is the one that the attempt began with.")
+            raise
 
     def _was_stopped_as_lost(self) -> bool:
         return self.attempt.monitor.control.is_asked and self.attempt.monitor.lost.is_set()

@@ -7,8 +7,10 @@ process stops at once.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Final
 
 from django.db import Error
 
@@ -19,6 +21,8 @@ from tenantfair.runs.running import held_tokens
 from tenantfair.worker.availability import DISPATCHER
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
+
+_REFILL_SECONDS: Final = 0.25
 
 
 def check(context: Context, running: Sequence[HeldLease]) -> None:
@@ -39,6 +43,8 @@ def mark(context: Context, lost: Sequence[HeldLease]) -> None:
     for held in filter(context.leases.lose, lost):
         metrics.increment("tenantfair_fences_lost_total", operation="heartbeat")
         message = "Run %s is no longer this worker's; its result will be dropped"
+        if held.is_cancelled and held.kill_child is None:
+            message += ". It was cancelled, and its task may go on for CANCEL_GRACE"
         context.log.warning("fence_lost", message, held.lease.run_id, **run_facts(held.lease))
 
 
@@ -47,8 +53,8 @@ def note_cancels(context: Context, claimed: Sequence[HeldLease]) -> None:
     settings, threads = context.config.settings, context.threads
     if not claimed or settings.cancel_grace is None or not settings.has_tenants:
         return
-    if threads.pool.idle < threads.kept:
-        # A tenant rarely gets a reserved thread beside a task of its own, and the heartbeat takes seconds.
+    # The heartbeat takes seconds to notice. A claim that only replaces a task that has ended saves the query.
+    if threads.pool.idle < threads.kept or time.monotonic() - threads.pool.last_end > _REFILL_SECONDS:
         tenants = {held.lease.tenant_id for held in claimed}
         earlier = set(context.leases.unconcluded()).difference(claimed)
         if own := [held for held in earlier if held.lease.tenant_id in tenants and not held.is_cancelled]:

@@ -11,7 +11,7 @@ from tests.support.releases import LAST_RELEASE
 
 FLOODS = (1, 8)
 # The floods' runs in all, which are more than any side finishes, and the rows of each.
-IMPORTS = (400, 150_000)
+IMPORTS = (400, 70_000)
 # Celery has to finish them before a quiet task starts.
 PEER_IMPORTS = (48, 70_000)
 # How many lines each of them logs.

@@ -118,6 +118,7 @@ def test_a_task_whose_state_stays_the_same_times_out(how):
         runs.finish([execute(*claim().leases)])
     (error,) = runs.get(run_id).errors
     assert error["exception_class_path"].endswith("TaskTimeout")
+    assert ("but its state is the one" in error["traceback"]) is (how != "snooze")
 
 
 @pytest.mark.parametrize("end", ["completed", "waiting", "scheduled"])

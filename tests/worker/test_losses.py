@@ -1,5 +1,7 @@
 """A cancelled task gets CANCEL_GRACE, and its tenant cannot fill the reserve meanwhile."""
 
+import math
+
 import pytest
 
 from tenantfair import claim, policy, runs
@@ -78,12 +80,20 @@ def test_a_drain_or_the_time_limit_ends_the_grace(rig, end):
 @pytest.mark.parametrize(("tenant", "follows"), [("acme", True), ("globex", False)])
 def test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_does(rig, tenant, follows):
     runs.cancel(rig.start().lease.run_id)
+    rig.context.threads.pool.last_end = math.inf
 
     second = rig.start(tenant)
     rig.lose(second)
 
     assert second.follows_cancel is follows
     assert rig.stuck_after(4) == [second] * follows
+
+
+def test_so_does_any_start_that_follows_no_end(rig):
+    rig.context.threads.kept = 0
+    runs.cancel(rig.start().lease.run_id)
+
+    assert rig.start().follows_cancel
 
 
 @pytest.mark.parametrize("key", ["endpoint", None])

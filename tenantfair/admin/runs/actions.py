@@ -136,8 +136,8 @@ CANCEL: Final = RunAction(
     bulk_title=gettext_lazy("Cancel all matching"),
     question=ngettext_lazy("%d run will be cancelled.", "%d runs will be cancelled."),
     explanation=gettext_lazy(
-        "A cancelled run cannot be brought back. If it is running, its task is stopped within seconds and its"
-        " result is dropped. A task that does not stop is ended with its worker's process."
+        "A cancelled run cannot be brought back. If it is running, its task is asked to stop and its result"
+        " is dropped. A task that goes on is ended after a few seconds, or after CANCEL_GRACE if that is set."
     ),
     done=ngettext_lazy("%d run was cancelled.", "%d runs were cancelled."),
     log="Cancelled.",

@@ -18,6 +18,7 @@ from django.utils.translation import ngettext, ngettext_lazy
 from tenantfair import policy
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.customers import is_customer
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import PauseLengthField, require_option_support
 from tenantfair.admin.base.links import quoted_id, shown_tenant, to_object_id
@@ -216,14 +217,20 @@ def _report_resets(page: TenantAdmin, request: HttpRequest, outcomes: Counter[st
 # Removal
 
 
+def _may_remove(page: TenantAdmin, request: HttpRequest) -> bool:
+    # A removal also deletes the tenant's cap and pause, which a customer must not lift in that way.
+    keeps_limits = is_customer(request) and not page.has_change_permission(request)
+    return request.user.has_perm(_REMOVE_PERMISSION) and not keeps_limits
+
+
 def removal_url(page: TenantAdmin, request: HttpRequest, scope_key: str) -> str:
     """Return the URL of the page that removes a tenant; empty if the user may not remove tenants."""
-    return page.url("remove", quoted_id(scope_key)) if request.user.has_perm(_REMOVE_PERMISSION) else ""
+    return page.url("remove", quoted_id(scope_key)) if _may_remove(page, request) else ""
 
 
 def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> HttpResponse:
     """Ask on GET. On POST do one bounded step of the removal, without waiting for running runs."""
-    if not request.user.has_perm(_REMOVE_PERMISSION):
+    if not _may_remove(page, request):
         raise PermissionDenied
     scope_key = page.get_object(request, unquote(object_id)).scope_key
     if not Access(page.admin_site, request).unhidden_tenants.filter(pk=scope_key).exists():

@@ -64,7 +64,7 @@ FILES = {
         from tenantfair import policy, runs
         from tenantfair.models import PeriodicTask
         from tests.support.tasks import echo
-        from urls import LIMITS, PAGES
+        from urls import LIMITS, PAGES, Limited
 
         def populate():
             for name in ("public", "acme", "operations", "sharing", "mixed"):
@@ -136,6 +136,13 @@ FILES = {
             seen = {schema: look(signed_in(schema), "admin") for schema in schemas}
             return seen | {"clerk": look(signed_in("mixed", "clerk"), "admin")}
 
+        def removal_without_overrides():
+            LIMITS["partition"] = Q(scope_key="acme")
+            url = "/limited/tenantfair/partition/acme/remove/"
+            before = signed_in("acme").get(url).status_code
+            Limited.has_override_permission = lambda page, request: False
+            return [before, signed_in("acme").post(url).status_code, signed_in("public").get(url).status_code]
+
         def by_limit():
             own, client, seen = Q(scope_key="acme"), signed_in("acme"), {}
             for name, limits in {
@@ -199,3 +206,7 @@ def test_a_customer_gets_just_the_pages_that_are_limited_to_a_tenant(project):
     assert seen["tenants"]["refused"] == ["periodictask", "run"]
     assert seen["batches"]["open"] == ["batch"]
     assert seen["no tenant"]["open"] == []
+
+
+def test_a_customer_that_may_not_change_its_limits_cannot_shed_them_by_removing_itself(project):
+    assert project.evaluate("removal_without_overrides") == [200, 403, 200]

@@ -20,17 +20,17 @@ from tests.support.db.threads import in_django_thread
 pytestmark = pytest.mark.django_db(transaction=True)
 
 # The small size is more than two batches of any maintenance pass.
-SIZES = {"small": 1100, "full": 20_000}
+SCENES = {"small": (1100, {}), "full": (20_000, {}), "split": (1100, {"RESERVE_PROCESS": True})}
 
 
 class Scene(Stage):
     """A worker on the test's own database, so that the test can use the API."""
 
-    def __init__(self, folder, size):
+    def __init__(self, folder, size, settings):
         url = urlsplit(os.environ["DATABASE_URL"])
         server = SimpleNamespace(url=lambda name: f"{url.scheme}://{url.netloc}/{name}?{url.query}")
         super().__init__(server, connection.settings_dict["NAME"], folder)
-        self.tenantfair = {"DEFAULTS": "0.6"}
+        self.tenantfair = {"DEFAULTS": "0.6", **settings}
         self.size, self.never, self.background = size, str(self.gate()), []
 
     def until(self, condition, what):
@@ -51,9 +51,9 @@ class Scene(Stage):
         self.background.append(in_django_thread(action))
 
 
-@pytest.fixture(params=SIZES)
+@pytest.fixture(params=SCENES)
 def scene(request, settings, tmp_path):
-    scene = Scene(tmp_path, SIZES[request.param])
+    scene = Scene(tmp_path, *SCENES[request.param])
     settings.TENANTFAIR = scene.tenantfair
     try:
         scene.worker = scene.start_worker()

@@ -13,6 +13,7 @@ BY_VERSION: Final[Mapping[str, Mapping[str, object]]] = {
         "DEFAULT_MAX_ACTIVE_RUNS": 100,
         "SHARE": "slots",
         "RESERVE": "auto",
+        "RESERVE_PROCESS": True,
         "CONCURRENCY": 20,
         "CANCEL_GRACE": 60,
         "KEEP_PROGRESS": True,
@@ -22,4 +23,4 @@ BY_VERSION: Final[Mapping[str, Mapping[str, object]]] = {
 }
 
 # A project without tenants does not get these. The cap would limit all its runs, and FIFO refuses a share.
-FOR_TENANTS: Final = frozenset({"DEFAULT_MAX_ACTIVE_RUNS", "SHARE", "RESERVE"})
+FOR_TENANTS: Final = frozenset({"DEFAULT_MAX_ACTIVE_RUNS", "SHARE", "RESERVE", "RESERVE_PROCESS"})

@@ -30,7 +30,7 @@ class Result(NamedTuple):
 
 
 def computing(bench):
-    clients = partial(bench.quick_start, RESERVE_PROCESS=True), partial(bench.quick_start, released=True)
+    clients = bench.quick_start, partial(bench.quick_start, released=True)
     for floods in FLOODS:
         sides = (partial(measure, bench, client, _OURS, floods) for client in clients)
         new, old = (Result(*side) for side in compare(bench, *sides, rounds=1))
@@ -43,7 +43,7 @@ def computing(bench):
 def beside_prefork(bench, broker):
     sides = {
         "tenantfair": (bench.quick_start, _OURS),
-        "tenantfair, RESERVE_PROCESS": (partial(bench.quick_start, RESERVE_PROCESS=True), _OURS),
+        "tenantfair, one process": (partial(bench.quick_start, RESERVE_PROCESS=False), _OURS),
         "tenantfair, 4 task processes": (
             bench.quick_start,
             (4, "--pool=processes", "--reserve=2", "--drain-timeout=0"),

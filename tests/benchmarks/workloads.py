@@ -273,7 +273,7 @@ def defaults(bench):
 
 def reserve(bench):
     """What the reserve's process costs."""
-    clients = bench.quick_start(RESERVE_PROCESS=True), bench.quick_start(released=True)
+    clients = bench.quick_start(), bench.quick_start(released=True)
     sides = (partial(workers.measure_drain, bench, client, "enqueue_reads", 2000) for client in clients)
     new, old = bench.alternate(*sides, rounds=3, warm_up=False)
     yield ratio("one-query tasks", new, LAST_RELEASE, old, "runs/s", at_least=0.95)
@@ -282,7 +282,8 @@ def reserve(bench):
 
 
 def fleet(bench):
-    clients = bench.quick_start(), bench.quick_start(released=True)
+    # One worker for each command, so that both fleets have the same size.
+    clients = bench.quick_start(RESERVE_PROCESS=False), bench.quick_start(released=True)
     cases = (
         (f"{workers.FLEET} idle workers", (), 4, 1 + NOISE),
         ("the last winner is full", ("enqueue_lasting", 1), None, None),

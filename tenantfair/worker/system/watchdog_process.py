@@ -7,10 +7,9 @@ frozen worker has lost a run, and renews the leases of a dead worker until its r
 """
 
 import json
-import multiprocessing.connection
 import os
+import selectors
 import signal
-import subprocess
 import sys
 import time
 from contextlib import suppress
@@ -49,6 +48,9 @@ class _Lines:
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
+        # Not `multiprocessing.connection.wait()`, whose imports take megabytes in each watchdog.
+        self._selector = selectors.PollSelector()
+        self._selector.register(descriptor, selectors.EVENT_READ)
         self.open = True
         self.pending: list[bytes] = []
         self._rest = b""
@@ -62,7 +64,7 @@ class _Lines:
 
     def wait(self, seconds: float) -> bool:
         """Read what arrives within `seconds`, and return whether the worker's end is still open."""
-        if multiprocessing.connection.wait([self._descriptor], seconds):
+        if self._selector.select(seconds):
             self.read()
         return self.open
 
@@ -190,6 +192,8 @@ def _status(pid: int, fields: slice, keyword: str) -> str:
             # The name, in parentheses, may hold anything.
             return " ".join(stat.read().rpartition(")")[2].split()[fields])
     except OSError:
+        import subprocess  # noqa: PLC0415 - it takes memory, and Linux does not need it
+
         command = ["ps", "-o", f"{keyword}=", "-p", str(pid)]
         with suppress(OSError):  # a small image has no ps
             return subprocess.run(command, check=False, capture_output=True, text=True).stdout.strip()  # noqa: S603

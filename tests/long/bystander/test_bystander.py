@@ -20,7 +20,7 @@ from tests.support.db.threads import in_django_thread
 pytestmark = pytest.mark.django_db(transaction=True)
 
 # The small size is more than two batches of any maintenance pass.
-SCENES = {"small": (1100, {}), "full": (20_000, {}), "split": (1100, {"RESERVE_PROCESS": True})}
+SCENES = {"small": (1100, {}), "full": (20_000, {}), "unsplit": (1100, {"RESERVE_PROCESS": False})}
 
 
 class Scene(Stage):

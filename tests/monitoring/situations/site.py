@@ -67,7 +67,9 @@ class Site(ExitStack):
         worker = WorkerProcess(process, log)
         self.callback(worker.end)
         new = WorkerStatus.objects.exclude(pk__in=known)
-        until(new.filter(is_listening=True).exists, f"the worker listens; see {log}")
+        listening = new.filter(is_listening=True)
+        expected = 1 if "--reserve=0" in options else 2
+        until(lambda: listening.count() >= expected, f"the workers listen; see {log}")
         return worker
 
     def enqueue(self, tenants, each=1, /, *, task=tasks.work, options=None, **kwargs):

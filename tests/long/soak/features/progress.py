@@ -13,6 +13,8 @@ from tenantfair.exceptions import RunNotFound, WaitTimeout
 from tests.long.soak import record
 from tests.long.soak.tenants import QUIET
 
+# Kept progress would look like the stale report that the first rule is about.
+SETTINGS = {"KEEP_PROGRESS": False}
 STEPS = 5
 POLLS = 20
 

@@ -30,12 +30,9 @@ COMBINATIONS = ("3.14-6.1-18", "3.14-6.0-17", "3.12-5.2-15", f"3.11-{PURE}-16.4"
 # What CI runs on the oldest versions: real workers, and the driver.
 SHORT_SLICE = (
     "docs/test_quick_start.py",
-    "long/processes/test_failed_attempts.py",
-    "long/processes/test_kept_sessions.py",
     "long/processes/test_smoke.py",
     "backend/test_backend.py",
     "claim/test_eras.py",
-    "claim/test_queue_limits.py",
     "db",
 )
 # The matrix adds the other tests that touch the interpreter, another package or the server's catalog.
@@ -59,6 +56,12 @@ SLICE = (
     "runs/test_enqueuing.py",
     "telemetry/test_otel.py",
     "telemetry/test_sentry.py",
+    "long/processes/test_failed_attempts.py",
+    "long/processes/test_kept_sessions.py",
+    "claim/test_queue_limits.py",
+    "install/test_data_migrations.py",
+    "install/projects/test_customer_admins.py",
+    "test_middleware.py",
     "worker/system",
 )
 PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n2", "--dist=loadfile", "-m", "not variant")

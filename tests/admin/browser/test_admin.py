@@ -145,7 +145,7 @@ def test_a_page_fits_each_screen_under_a_strict_policy(page, site, stored, path)
         "failed": stored("SELECT max(id) FROM tenantfair_run WHERE status = 'failed'"),
         "queued": stored("SELECT max(id) FROM tenantfair_run WHERE scope_key = 'acme'"),
         "batch": stored("SELECT batch_id FROM tenantfair_batch WHERE finished_at IS NULL"),
-        "worker": stored("SELECT id FROM tenantfair_workerstatus"),
+        "worker": stored("SELECT id FROM tenantfair_workerstatus LIMIT 1"),
     }
 
     response = page.goto(site.url(path.format(**ids)))
@@ -210,11 +210,11 @@ def test_who_waits_longest_and_why(operator):
     assert tenants.index("quiet-04") < tenants.index("acme") < 3
 
 
-def test_which_workers_are_alive(operator, stored):
-    operator.click("link", "Workers: 1")
+def test_which_workers_are_alive(operator):
+    operator.click("link", "Workers: 2")
 
-    ((_, name, state, *_),) = operator.rows("#result_list")
-    assert (name, state) == (stored("SELECT worker_id FROM tenantfair_workerstatus"), "alive")
+    states = {name: state for _, name, state, *_ in operator.rows("#result_list")}
+    assert states == {"worker-1": "alive", "worker-1-reserve": "alive"}
 
 
 def test_is_throughput_normal(operator, page):

@@ -47,6 +47,8 @@ class Site(ExitStack):
         self._situation, self._settings, self._folder = situation, settings, folder
         self._feeds = []
         self._started = 0
+        # The tests' own cap would win over that of DEFAULTS.
+        settings.TENANTFAIR = {k: v for k, v in settings.TENANTFAIR.items() if k != "DEFAULT_MAX_ACTIVE_RUNS"}
         self.configure(**QUICK_START, POLL_INTERVAL=0.25)
 
     def configure(self, **values):

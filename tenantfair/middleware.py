@@ -61,7 +61,7 @@ class TenantMiddleware:
 
 
 class _RequestTenant:
-    """Returns the tenant of whoever has been authenticated for a request so far."""
+    """Returns the tenant of the user or credential that a request has at the time of the call."""
 
     def __init__(self, request: HttpRequest, tenant_of: Callable[[HttpRequest], object]) -> None:
         self._request, self._tenant_of = request, tenant_of

@@ -67,7 +67,7 @@ def measure(bench, new_client, arguments, floods, imports=IMPORTS, series=2):
         began = time.time()
         for number in range(floods):
             client.enqueue_imports(f"flood{number}", runs // floods, rows)
-        time.sleep(1)
+        time.sleep(1)  # the workload's gap between the floods and the first quiet run
         busy = [_time_quiet_runs(bench, client, worker, log, QUIET_GAP) for _ in range(series)]
         lines = read_log(log, (1 + series) * bench.size(QUIET_RUNS) + 2, worker)
     parts = [moment for moment, sent in lines if not sent]

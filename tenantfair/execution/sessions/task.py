@@ -69,7 +69,7 @@ class TaskSessions:
                 with suppress(AttributeError):  # a connection that the task has made itself is not listed
                     del connections[connection.alias]
                 if has_running_loop():
-                    # Django refuses to close it here, and a pool would lose it for good.
+                    # Django refuses to close it here, and it would never return to its pool.
                     connection.inc_thread_sharing()
                     with ThreadPoolExecutor(1, "tenantfair-closing") as thread:
                         thread.submit(self._take_back, connection).result()

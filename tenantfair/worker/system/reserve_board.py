@@ -41,7 +41,7 @@ class ReserveBoard:
         return ReserveState(bool(self._numbers[_IS_IDLE]), self._numbers[_STORED_AT])
 
     def write(self, state: ReserveState) -> None:
-        """Publish the reserve's state. Whoever sees it idle also sees its last outcome."""
+        """Publish the reserve's state. A reader that sees it idle also sees its last outcome."""
         self._numbers[_STORED_AT] = state.stored_at
         self._numbers[_IS_IDLE] = state.is_idle
 

@@ -251,7 +251,8 @@ def test_every_reverse_file_takes_back_the_file_it_is_named_for() -> None:
     pairs = {str(operation.sql): str(operation.reverse_sql) for _, operation in run_sql_operations()}
 
     for name in filter(is_reverse, sql_files()):
-        assert sql.load(name) in pairs[sql.install(name.removesuffix(".reverse"))], name
+        reverse = pairs[sql.install(name.removesuffix(".reverse"))]
+        assert reverse.endswith((sql.load(name), sql.install(name))), name
 
 
 def test_every_statement_of_a_migration_can_be_taken_back() -> None:

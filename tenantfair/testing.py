@@ -211,7 +211,7 @@ def make_context(
     lease = in_memory.first_lease(row)._replace(
         state=payloads.normalize(state, what="state"),
         signals=payloads.normalize(list(signals), what="signals"),
-        has_waited_out=timed_out,
+        has_waited_out=timed_out and not signals,
         worker_ids=["test"],
     )
     return RunContext(task_result=from_lease(task, lease), running=in_memory.attempt_at(lease))

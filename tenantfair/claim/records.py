@@ -59,7 +59,7 @@ class Lease(NamedTuple):
     batch_id: UUID | None = None
     # None unless the run has a serial key.
     key_held_since: datetime | None = None
-    # Whether the end of the run's last wait had come at this claim.
+    # Whether the run's last wait has timed out: a claim came after its end, and before any signal.
     has_waited_out: bool = False
     # The JSON text of the attempt's progress, which a checkpoint or an outcome is to store.
     progress: str | None = None

@@ -247,17 +247,16 @@ class RunContext(AnyTaskContext):
 
         Reading them consumes them: a `wait()` or `snooze()` that ends this attempt removes them, but a
         failure or a `yield_()` does not. While any signal is unread, a wait ends at once and the run starts
-        again.
+        again. The retries of an attempt that has `timed_out` see none either.
         """
-        pending = self.running.lease.signals
+        pending = [] if self.timed_out else self.running.lease.signals
         self.running.taken = len(pending)
         return list(pending)
 
     @property
     def timed_out(self) -> bool:
-        """Whether the last `wait()` had reached its end without a signal when this attempt began."""
-        lease = self.running.lease
-        return lease.has_waited_out and not lease.signals
+        """Whether the last `wait()` has reached its end without a signal. It stays so for retries."""
+        return self.running.lease.has_waited_out
 
     def checkpoint(self, state: Any) -> None:
         """Save `state` for later attempts, and extend the lease.

@@ -234,9 +234,10 @@ class _Execution:
 
     def outcome(self, caches: SharedCaches | None, failure: Exception | None) -> _Course:
         """Set up the run's tenant in the empty context. Then call the task, or else count `failure`."""
-        tenant_id = self.attempt.lease.tenant_id
+        lease = self.attempt.lease
+        tenant_id = lease.tenant_id
         set_run_tenant(tenant_id)
-        with self.attempt.monitor.meter.current(self.attempt.lease.claim_token), ExitStack() as stack:
+        with self.attempt.monitor.meter.current(lease.claim_token, lease.run_id), ExitStack() as stack:
             if caches is not None:
                 caches.install()
                 stack.callback(caches.close)

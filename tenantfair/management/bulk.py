@@ -164,6 +164,7 @@ class BulkCommand(ConfirmedCommand):
             "--before", metavar="WHEN", help="only the runs enqueued before a time or age: 2026-03-01, 2h"
         )
         parser.add_argument("--serial-key", metavar="KEY", help="only the runs with this serial key")
+        parser.add_argument("--unique-key", metavar="KEY", help="only the runs with this unique key")
         self.add_shared_arguments(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -240,8 +241,7 @@ class BulkCommand(ConfirmedCommand):
     def _filters(self, options: Mapping[str, Any]) -> dict[str, Any]:
         filters = {name: options[name] for name in ("task", "state", "queue", "before")}
         filters["before"] = parse_option(filters["before"], time_or_age, "--before: ")
-        if options.get("serial_key") is not None:
-            filters["serial_key"] = options["serial_key"]
+        filters |= {key: options[key] for key in ("serial_key", "unique_key") if options.get(key) is not None}
         if options["tenantless"]:
             filters["tenant_id"] = TENANTLESS
         elif options["tenant"] is not None:

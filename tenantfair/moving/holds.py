@@ -20,6 +20,7 @@ from tenantfair.policy.tenants import end_text, write_columns
 
 # The values of a tenant that has no limits of its own.
 _NO_LIMITS: Final[dict[str, Any]] = NO_LIMITS | {"own_pause": False, "paused_until": None}
+_NOT_HELD: Final = {"held_on": None, "held_at": None}
 
 
 def check(route: Route, source: Partition | None, target: Partition | None) -> None:
@@ -64,11 +65,13 @@ def begin(route: Route, *, hold_only: bool) -> bool:
             return False
         _hold(route, source, target, has_limits=is_known)
         if hold_only:
-            route.store(source, held_on=route.target)
+            earlier = state_of(source).get("held_at") if "held_on" in state_of(source) else None
+            held_at = earlier or route.source_database.now().isoformat()
+            route.store(source, held_on=route.target, held_at=held_at)
         else:
             _set_hold(route, source, moved_to=route.target, moving_from=None)
             route.store(
-                source, sent=0, held_on=None, copied=None, keeps_slots=None, arrived_at=None, leaving=True
+                source, sent=0, **_NOT_HELD, copied=None, keeps_slots=None, arrived_at=None, leaving=True
             )
             _record(route, "move_started", route.source)
     return True
@@ -133,7 +136,7 @@ def _hold(route: Route, source: Partition, target: Partition, *, has_limits: boo
     # Admitted runs bypass the cap, so they keep their slots only if the target has given out none itself.
     has_slots = route.unfinished(route.target).filter(tenant_admitted_at__isnull=False).exists()
     received = {route.source: {}} | state_of(target).get("received", {})
-    route.store(target, copied=limits, keeps_slots=not has_slots, received=received, sent=None, held_on=None)
+    route.store(target, copied=limits, keeps_slots=not has_slots, received=received, sent=None, **_NOT_HELD)
     if target.moving_from is None:
         _record(route, "move_started", route.target)
 

@@ -26,7 +26,7 @@ from tenantfair.db import Database, plans, wakeups
 from tenantfair.models import AuditEntry, Run
 from tenantfair.models.batches import BATCHES_PER_COMMIT
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import announcing, manage, selection, unique_keys
+from tenantfair.runs import announcing, manage, selection, serial_keys, unique_keys
 from tenantfair.runs.batches import marking
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, Word, ids_in_states, in_states
@@ -73,6 +73,7 @@ def cancel_many(
     queue: str | None = None,
     before: datetime | timedelta | str | None = None,
     serial_key: UniqueKey | None = None,
+    unique_key: UniqueKey | None = None,
     dry_run: bool = False,
     progress: Progress | None = None,
     actor: str | None = None,
@@ -88,7 +89,8 @@ def cancel_many(
     stage and no `on_failure` run follows.
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
-    return _change_matching(CANCEL, filters | {"serial_key": serial_key}, dry_run, progress, actor, using)
+    keys = {"serial_key": serial_key, "unique_key": unique_key}
+    return _change_matching(CANCEL, filters | keys, dry_run, progress, actor, using)
 
 
 def retry_many(
@@ -99,6 +101,7 @@ def retry_many(
     queue: str | None = None,
     before: datetime | timedelta | str | None = None,
     serial_key: UniqueKey | None = None,
+    unique_key: UniqueKey | None = None,
     dry_run: bool = False,
     progress: Progress | None = None,
     actor: str | None = None,
@@ -111,7 +114,8 @@ def retry_many(
     With `state="retrying"` it does the same to runs that await their next attempt.
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
-    return _change_matching(RETRY, filters | {"serial_key": serial_key}, dry_run, progress, actor, using)
+    keys = {"serial_key": serial_key, "unique_key": unique_key}
+    return _change_matching(RETRY, filters | keys, dry_run, progress, actor, using)
 
 
 def _change_matching(
@@ -217,23 +221,27 @@ def change_all(
     `scope_key` (if all runs are of one tenant) and `filters` describe the action in its audit entry, which
     names the current actor. With `limit`, it takes that many runs at most, those with the lowest ids above
     `after`, and returns a `PartialResult` if more are left. `record` replaces the audit entry.
+
+    A cancel first takes the runs that wait for serial keys, from the back, so that no key passes to one.
     """
     # select_for_update() makes the routers choose the database for writes, not a replica.
     database = databases.get(runs.select_for_update().db)
     runs = runs.using(database.alias)
     ids = [pk for pk in ids_in_states(runs, transition.states) if pk > after]
-    chosen = ids[:limit]
+    behind = serial_keys.last_first(runs, ids) if transition.name == CANCEL.name and not dry_run else []
+    chosen = list(dict.fromkeys([*behind, *ids]))[:limit]
+    behind, others = chosen[: len(behind)], chosen[len(behind) :]
     action = _Action(transition, database, runs, len(chosen), progress)
     if dry_run:
         action.rehearse(chosen)
     elif record is not None:
-        action.perform(chosen, record)
+        action.perform([behind, others], record)
     else:
         history = History(database, f"{transition.name}_many", scope_key, filters or {}, action.result)
         action.announces = transition.name == CANCEL.name
-        action.perform(chosen, history.write)
+        action.perform([behind, others], history.write)
     if len(ids) > len(chosen):
-        return PartialResult(**asdict(action.result), last_id=chosen[-1])
+        return PartialResult(**asdict(action.result), last_id=max(others, default=after))
     return action.result
 
 
@@ -288,21 +296,26 @@ class _Action:
         self.result = replace(self.result, changed=changed, key_taken=key_taken)
         self._report()
 
-    def perform(self, ids: Sequence[int], record: Record) -> None:
-        """Change the runs, and try those that were locked a few more times."""
+    def perform(self, groups: Iterable[Sequence[int]], record: Record) -> None:
+        """Change one group of runs after the other."""
         self._report()
+        for ids in groups:
+            self._change(ids, record)
+
+    def _change(self, ids: Sequence[int], record: Record) -> None:
+        """Change the runs in their order, and try those that were locked a few more times."""
         for pause in (*PAUSES, None):
-            locked: list[int] = []
+            locked: set[int] = set()
             for start in range(0, len(ids), BATCH_SIZE):
                 for part in self._parts(ids[start : start + BATCH_SIZE]):
-                    locked += self._try(part, record)
+                    locked.update(self._try(part, record))
                 self._report()
-            ids = sorted(locked)
+            ids = [pk for pk in ids if pk in locked]
             if not ids or pause is None:
                 break
             time.sleep(pause)
         if ids:
-            self.result = replace(self.result, locked=len(ids))
+            self.result = replace(self.result, locked=self.result.locked + len(ids))
             record(self.result, Counter())
             self._report()
 

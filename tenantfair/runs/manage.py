@@ -13,7 +13,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from django.db import IntegrityError, OperationalError, transaction
-from django.db.models import JSONField, Q, QuerySet, Value
+from django.db.models import Case, DateTimeField, F, JSONField, Q, QuerySet, Value, When
 from django.db.models.functions import Cast, Now
 
 from tenantfair import databases, frameworks
@@ -42,6 +42,8 @@ Decision = Callable[[Run, State], Changes]
 
 # The pauses, in seconds, before each further search for a run that a move is handing over.
 _TRANSIT_PAUSES: Final = (0.05, 0.2)
+# Replaces the end of a wait whose signal came too late. Earlier releases read it as any end that has passed.
+_TIMED_OUT: Final = Cast(Value("1970-01-01 00:00:00.000001+00"), DateTimeField())
 
 
 def cancel(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = None) -> RunView:
@@ -96,12 +98,14 @@ def interrupt(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None
     """Queue a claimed, scheduled or waiting run, due now. A claim is revoked.
 
     A run that is already due and unclaimed is unchanged, and keeps any slot. Raises `RunNotActive` for a
-    poisoned or finished run.
+    poisoned or finished run. A claimed run with a serial key waits until its task has stopped.
     """
 
     def decide(run: Run, state: State) -> Changes:
         if state in {"queued", "ready"}:
             return None
+        if state == "claimed" and run.serial_key:
+            return {**QUEUED, "key_held_since": None}
         if state in {"claimed", "scheduled", "waiting"}:
             return QUEUED
         raise RunNotActive(run.run_id, state)
@@ -134,6 +138,9 @@ def signal(
         if run.finished_at is not None:
             raise RunNotActive(run.run_id, state)
         kept: dict[str, Any] = {"pending_signals": _pending([*run.pending_signals, payload], run.task_path)}
+        if run.wait_until and not (run.pending_signals or run.awaits_signal):
+            was_told = Q(wait_until__lte=F("last_attempted_at"))
+            kept["wait_until"] = Case(When(was_told, then=_TIMED_OUT), default=F("wait_until"))
         return {**kept, **QUEUED} if run.awaits_signal and state in {"waiting", "scheduled"} else kept
 
     return _change(run_id, using, decide, tenant_id)

@@ -52,11 +52,12 @@ class Meter:
     latest: Report | None = None
     # Set while the attempt lasts. Threads and copies of its context may last longer.
     claim_token: UUID | None = None
+    run_id: UUID | None = None
 
     @contextmanager
-    def current(self, claim_token: UUID) -> Iterator[None]:
+    def current(self, claim_token: UUID, run_id: UUID | None = None) -> Iterator[None]:
         """Make this the `current_meter()` during the block, which has a `contextvars` context of its own."""
-        self.claim_token = claim_token
+        self.claim_token, self.run_id = claim_token, run_id
         _current.set(self)
         try:
             yield

@@ -77,6 +77,7 @@ def select(
     queue: object,
     before: object,
     serial_key: object = None,
+    unique_key: object = None,
 ) -> Selection:
     """Return the selection. Raises `InvalidRun` or `InvalidTenant` if a filter is bad or none is given."""
     condition = Q()
@@ -99,10 +100,13 @@ def select(
     if queue is not None:
         filters["queue"] = values.label(queue, what="queue")
         condition &= Q(queue_name=filters["queue"])
-    if serial_key is not None:
-        condition &= Q(serial_key=stored_key(serial_key, "serial_key"))
-        # A key is made from the arguments, which the history's readers may not see.
-        filters["serial_key"] = True
+    for name, key in {"serial_key": serial_key, "unique_key": unique_key}.items():
+        if key is not None:
+            condition &= Q((name, stored_key(key, name)))
+            if "failed" not in transition.states:
+                condition &= Q(finished_at=None)  # the condition of the key's index
+            # A key is made from the arguments, which the history's readers may not see.
+            filters[name] = True
     if isinstance(before, timedelta | str):
         before = values.delay(values.unambiguous(before, what="before"), what="before")
     elif before is not None:

@@ -65,6 +65,16 @@ def in_order(runs: QuerySet[Run], scope_key: str, serial_key: str) -> QuerySet[R
     return of_key.order_by("key_held_since", "enqueued_at", "id")
 
 
+def last_first(runs: QuerySet[Run], ids: Iterable[int]) -> list[int]:
+    """Return those of the `ids` of `runs` that wait for a key, in the reverse of the order of their turns."""
+    if not (wanted := set(ids)):
+        return []
+    behind = runs.filter(serial_key__isnull=False, key_held_since=None, finished_at=None)
+    with plans.index_scans_only(runs.db):
+        ordered = dict.fromkeys(behind.order_by("-enqueued_at", "-pk").values_list("pk", flat=True))
+    return [pk for pk in ordered if pk in wanted]
+
+
 def run_in_front(database: Database, run: Run) -> UUID | None:
     """Return the run that holds the key for which `run` waits, or gets it next. None if that is `run`."""
     key = str(run.serial_key)

@@ -5,6 +5,8 @@ A debounced run is inserted without its key, which it takes at the commit (decis
 
 from __future__ import annotations
 
+import logging
+from functools import cache
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
@@ -15,8 +17,10 @@ from django.db import IntegrityError, OperationalError, transaction
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import RunBusy, UniqueKeyBusy
-from tenantfair.runs import backlog, follow_ups
+from tenantfair.runs import backlog, follow_ups, progress
 from tenantfair.runs.new import Columns, Enqueued, variant_for
+
+logger = logging.getLogger("tenantfair.runs")
 
 _INDEX: Final = "tenantfair_run_unique_key"
 _STATEMENT_ROWS: Final = 500
@@ -52,7 +56,21 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
             raise
         # The cause is the driver's error, as for any database error of Django's: callers read its SQLSTATE.
         raise UniqueKeyBusy(f"{reason} while waiting for a unique key") from error.__cause__
+    if (caller := progress.current_meter()) is not None:
+        for row in first:
+            if not row.debounce_key and runs[_identity(row)].run_id == caller.run_id:
+                _warn_once_of_own_key(row.task_path)
     return [runs[_identity(row)] for row in rows]
+
+
+@cache
+def _warn_once_of_own_key(task_path: str) -> None:
+    logger.warning(
+        "%s has enqueued itself with its own unique key, so that enqueue is dropped."
+        " To run it again, give it a debounce or call context.snooze()",
+        task_path,
+        extra={"event": "enqueue_dropped"},
+    )
 
 
 def insert_unless_taken(database: Database, rows: Sequence[Columns]) -> list[UUID]:

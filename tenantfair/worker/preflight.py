@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from dataclasses import replace
+from typing import Final
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -19,6 +20,8 @@ from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.config import WorkerConfig
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
+
+_SHORTEST_SAFE_LEASE: Final = 15
 
 
 def require_posix() -> None:
@@ -73,6 +76,13 @@ def check_retention(config: WorkerConfig) -> None:
     """Warn of ages that may mean days. A worker runs no system checks, and is about to delete by them."""
     for problem in doubtful_retention():
         _warn(config, problem)
+
+
+def check_lease(config: WorkerConfig) -> None:
+    """Warn of a lease that a short stall can outlast."""
+    if (seconds := config.settings.lease_seconds) < _SHORTEST_SAFE_LEASE:
+        message = "LEASE_SECONDS is %d, so a short delay can make two attempts overlap. Set it to %d or more"
+        log.warning("lease_short", message, seconds, _SHORTEST_SAFE_LEASE, worker_id=config.worker_id)
 
 
 def check_pools(config: WorkerConfig) -> None:

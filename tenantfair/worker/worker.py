@@ -186,6 +186,7 @@ class Worker:
                 Database(alias).require_postgresql()
             preflight.check_libraries(self.config)
             preflight.check_retention(self.config)
+            preflight.check_lease(self.config)
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)
             preflight.check_reserve(self._whole)

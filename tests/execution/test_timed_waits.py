@@ -12,7 +12,7 @@ from tenantfair.execution.sessions.turns import put_off
 from tenantfair.models import Run
 from tenantfair.testing import drain, make_context
 from tests.support.admin_pages import person, run_url
-from tests.support.factories import claim, policy_in_force
+from tests.support.factories import LONG_AGO, claim, policy_in_force
 
 pytestmark = pytest.mark.django_db
 
@@ -89,6 +89,45 @@ def test_a_timeout_lasts_until_the_task_waits_or_snoozes(outcome, expected):
     runs.finish([runs.Waiting(lease(), delay=NOW)])
     runs.finish([outcome(lease())])
     assert result_of(run_id, "1m") == expected
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+@pytest.mark.parametrize(
+    ("outcome", "expected"),
+    [
+        (lambda held: runs.Retry(held, ERROR, NOW), "timed out"),
+        (lambda held: runs.Crashed(held, ERROR), "timed out"),
+        (lambda held: runs.Waiting(held, until=LONG_AGO), "approved"),
+        (lambda held: runs.Snoozed(held, delay=NOW), "approved"),
+    ],
+)
+def test_a_signal_after_a_timeout_is_kept_from_retries(outcome, expected, is_running):
+    run_id = enqueue()
+    runs.finish([runs.Waiting(lease(), delay=NOW)])
+    held = lease()
+    if is_running:
+        runs.signal(run_id, "yes")
+    runs.finish([outcome(held)])
+    runs.signal(run_id, "yes")
+    assert result_of(run_id, "1m") == expected
+
+
+def test_a_signal_after_a_timeout_reaches_a_task_that_yields():
+    run_id = enqueue()
+    runs.finish([runs.Waiting(lease(), delay=NOW)])
+    held = lease()
+    runs.signal(run_id, "yes")
+    runs.finish([runs.Yielded(held)])
+    assert result_of(run_id) == "approved"
+
+
+def test_a_second_signal_does_not_make_the_first_one_late():
+    run_id = enqueue()
+    runs.finish([runs.Waiting(lease(), delay=NOW)])
+    runs.signal(run_id, "yes")
+    runs.finish([runs.Retry(lease(), ERROR, NOW)])
+    runs.signal(run_id, "irrelevant")
+    assert result_of(run_id) == "approved"
 
 
 @pytest.mark.parametrize("wake", [runs.interrupt, lambda run_id: runs.signal(run_id, "irrelevant")])

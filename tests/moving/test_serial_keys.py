@@ -62,3 +62,16 @@ def test_an_earlier_version_can_neither_open_nor_deliver_a_shipment_with_a_key()
 
     move_until("_deliver")
     assert "periodic_tasks" not in partition("default").move_state["batch"]
+
+
+@pytest.mark.parametrize("is_undone", [False, True])
+def test_processes_that_switch_one_by_one_keep_the_order(east, is_undone):
+    before = [enqueue(serial_key="k"), enqueue(serial_key="k")]
+    move(hold_only=True)
+    during = [enqueue(using=alias, serial_key="k") for alias in (east, "default", east, "default")]
+    move(hold_only=True)
+    assert order() == before
+    assert "serial_key_broken" not in findings("default")
+
+    assert (move(source=east, target="default") if is_undone else move()).moved
+    assert order() == during

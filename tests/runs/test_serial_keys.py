@@ -7,16 +7,18 @@ import pytest
 from django.core.management import call_command
 from django.db import connection, transaction
 from django.db.models import F
+from django.urls import reverse
 from django.utils import timezone
 
 from tenantfair import doctor, monitoring, policy, runs, task
+from tenantfair.admin.runs import actions
 from tenantfair.claim import claim_due
 from tenantfair.compat import InvalidTask
 from tenantfair.db import Database
 from tenantfair.exceptions import BacklogFull, InvalidRun
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.monitoring.findings import find
-from tenantfair.runs import NewRun, serial_keys
+from tenantfair.runs import NewRun, bulk, serial_keys
 from tenantfair.sql import load
 from tenantfair.testing import drain
 from tests.support.admin_pages import person, run_url, runs_url
@@ -106,6 +108,19 @@ def test_tasks_share_a_key_and_other_keys_and_tenants_go_on():
 
 def test_a_priority_does_not_reorder_a_key():
     ids = [enqueue(priority=priority) for priority in (-5, 0, 100)]
+    assert [outcome.lease.run_id for outcome in drain()] == ids
+
+
+@pytest.mark.parametrize("earlier", [1, 3])
+def test_a_clock_that_is_set_back_does_not_reorder_a_key(earlier):
+    ids = [enqueue() for _ in range(earlier)]
+    Run.objects.update(enqueued_at=F("enqueued_at") + HOUR)
+    new = NewRun(task=echo, tenant_id="acme", serial_key="k")
+    ids += [enqueue(), *runs.enqueue_many([new, new])]
+    ids += runs.enqueue_many([new, NewRun(task=echo, tenant_id="acme", unique_key="u", run_after=HOUR)])[:1]
+    (holder,) = claim()
+    runs.interrupt(holder.run_id)
+    complete(holder)
     assert [outcome.lease.run_id for outcome in drain()] == ids
 
 
@@ -316,6 +331,19 @@ def test_a_cancelled_run_keeps_its_key_until_its_task_has_stopped(end):
     assert started() == [second]
 
 
+@pytest.mark.parametrize("has_worker", [True, False])
+def test_an_interrupted_attempt_keeps_its_key_until_it_has_stopped(has_worker):
+    ids = [enqueue(), enqueue()]
+    (holder,) = claim()
+    runs.interrupt(holder.run_id)
+    upkeep()
+    assert (started(), runs.explain(ids[1]).in_front) == ([], holder.run_id)
+    assert not doctor.examine().findings
+
+    complete(holder) if has_worker else upkeep(timezone.now() + HOUR)
+    assert [outcome.lease.run_id for outcome in drain()] == ids
+
+
 def test_the_key_of_a_cancelled_run_without_a_worker_is_free_after_its_lease():
     first, second = enqueue(), enqueue()
     claim()
@@ -359,6 +387,61 @@ def test_passing_a_key_on_reads_no_more_behind_a_long_line():
 
 
 # Operators
+
+
+def cancel_in_the_admins_pages():
+    browser, url = person("view_run", "cancel_run"), reverse("admin:tenantfair_run_cancel_matching") + "?scope=acme"
+    page = browser.get(url)
+    while page.status_code == 200:
+        page = browser.post(url, page.context["fields"])
+
+
+def cancel_chosen_in_the_admin():
+    chosen = list(Run.objects.values_list("pk", flat=True))
+    form = {"action": actions.CANCEL.name, "_selected_action": chosen, "post": "yes"}
+    person("view_run", "cancel_run").post(runs_url(), form)
+
+
+@pytest.mark.parametrize(
+    "cancel",
+    [
+        lambda: runs.cancel_many(serial_key="k"),
+        lambda: runs.cancel_many(tenant_id="acme"),
+        lambda: runs.cancel_many(task=echo),
+        lambda: call_command("tenantfair_cancel", "--serial-key=k", "--noinput"),
+        lambda: runs.remove_tenant("acme"),
+        cancel_in_the_admins_pages,
+        cancel_chosen_in_the_admin,
+    ],
+)
+def test_cancelling_a_backlog_passes_its_key_to_none_of_it(monkeypatch, cancel):
+    monkeypatch.setattr(bulk, "BATCH_SIZE", 1)
+    monkeypatch.setattr(actions, "RUNS_PER_REQUEST", 2)
+    # The holder has neither the lowest id nor the highest.
+    failed, holder, *_ = (enqueue() for _ in range(5))
+    runs.finish([runs.Failed(*claim(), ERROR)])
+    runs.retry(failed)
+    holders = set()
+
+    def watch(execute, sql, *rest):
+        if sql.startswith("UPDATE"):
+            holders.update(Run.objects.filter(status="running").values_list("run_id", flat=True))
+        return execute(sql, *rest)
+
+    with connection.execute_wrapper(watch):
+        cancel()
+    assert (holders, Run.objects.filter(finished_at=None).count()) == ({holder}, 0)
+
+
+@pytest.mark.parametrize("name", ["serial_key", "unique_key"])
+def test_cancelling_by_key_does_not_read_the_tenants_other_keys(name):
+    runs.enqueue_many(NewRun(task=echo, tenant_id="acme", **{name: key}) for key in 2 * [*range(500)])
+    DATABASE.raw("ANALYZE tenantfair_run")
+    read = "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE relname ~ 'fair_run'"
+    with transaction.atomic():
+        [(before,)] = DATABASE.raw(read)
+        assert runs.cancel_many(tenant_id="acme", **{name: 7}).changed
+        assert DATABASE.raw(read)[0][0] - before < 100
 
 
 def test_cancel_many_and_its_command_select_by_key_and_keep_it_out_of_the_history():

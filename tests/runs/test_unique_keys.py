@@ -8,6 +8,9 @@ from threading import Barrier
 from uuid import UUID, uuid4
 
 import pytest
+from django.core.management import call_command
+from tenantfair.models import AuditEntry
+from tenantfair.testing import drain
 from django.db import OperationalError, connection, transaction
 from django.utils import timezone
 
@@ -371,3 +374,33 @@ def test_a_batch_outlives_a_deadlock_with_keys_in_another_order(other):
     session.execute("COMMIT")
 
     assert result(waiting) == [second, first]
+
+
+@task(unique_key=lambda feed, following: feed)
+def fetch(feed, following):
+    if following:
+        fetch.enqueue(following, None)
+
+
+def test_a_task_that_enqueues_its_own_key_is_warned_once(caplog):
+    def warnings_after(feed, following):
+        fetch.using(tenant="acme").enqueue(feed, following)
+        drain()
+        return caplog.text.count("has enqueued itself")
+
+    assert [warnings_after(*feeds) for feeds in ("ab", "aa", "bb")] == [0, 1, 1]
+
+
+def test_a_scheduled_run_is_moved_by_cancelling_its_key():
+    def schedule(key, when):
+        return runs.enqueue(fetch, args=[key, None], tenant_id="acme", run_after=when)
+
+    schedule("secret", "1h"), schedule("dropped", "1h")
+    kept = schedule("kept", "1h")
+    with transaction.atomic():
+        runs.cancel_many(tenant_id="acme", task=fetch, unique_key="secret")
+        moved = schedule("secret", "3h")
+    call_command("tenantfair_cancel", "--unique-key=dropped", "--noinput")
+
+    assert [[each.lease.run_id for each in drain(now=now)] for now in ("2h", "4h")] == [[kept], [moved]]
+    assert "secret" not in str(list(AuditEntry.objects.values()))

@@ -1146,6 +1146,18 @@ CREATE FUNCTION tenantfair_keep_keys(p_tokens uuid[], p_are_executing boolean)
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_keep_order(p_scope_key text,
+        p_key text,
+        p_enqueued_at timestamp with time zone,
+        p_ids bigint[])
+    RETURNS void
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+    SET enable_bitmapscan=off
+    SET enable_seqscan=off
+    SET plan_cache_mode=force_generic_plan
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_kept_for_tokens(p_lendable integer, p_request tenantfair_request, p_policy tenantfair_policy)
     RETURNS integer
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;

@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import pytest
+from tests.support.worker_parts import run_until_idle
 from django.db import connections, transaction
 from django.utils import timezone
 
@@ -74,3 +75,11 @@ def test_a_retention_that_may_mean_days_is_warned_of_before_it_deletes(settings,
 
     assert [runs for problem, runs in warnings if "Write '7d' for days" in problem] == [1]
     assert not Run.objects.exists()
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize("seconds", [14, 15])
+def test_a_worker_warns_of_a_short_lease(settings, caplog, seconds):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "LEASE_SECONDS": seconds}
+    run_until_idle()
+    assert ("LEASE_SECONDS is" in caplog.text) == (seconds < 15)

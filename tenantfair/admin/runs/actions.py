@@ -47,6 +47,7 @@ from tenantfair.exceptions import BatchClosed, RunBusy, RunNotActive, RunNotFoun
 from tenantfair.models import Batch, Run
 from tenantfair.models.runs import FAILED_AT
 from tenantfair.runs import manage, states
+from tenantfair.runs import serial_keys
 from tenantfair.runs.bulk import PartialResult, all_locked, cancel_batches, change_all
 from tenantfair.runs.states import database_now
 
@@ -239,6 +240,10 @@ def _change_chosen(
     page: BoundedAdminMixin[Run], request: HttpRequest, chosen: list[Run], action: RunAction
 ) -> Counter[str]:
     counted: Counter[str] = Counter()
+    if action is CANCEL:
+        by_id = {run.pk: run for run in chosen}
+        behind = serial_keys.last_first(Run.objects.using(current_alias()).filter(pk__in=by_id), by_id)
+        chosen = [by_id[pk] for pk in dict.fromkeys([*behind, *by_id])]
     for run in chosen:
         if listed_state(run) not in action.states:
             counted["unfit"] += 1
@@ -410,7 +415,8 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
             remaining.key_taken,
         )
         notes.append(text % remaining.key_taken)
-    button = _("Continue") if progress.after else _("Yes, I’m sure")  # noqa: RUF001 - Django's text
+    has_begun = request.method == "POST"
+    button = _("Continue") if has_begun else _("Yes, I’m sure")  # noqa: RUF001 - Django's text
     context = {
         "title": action.bulk_title,
         "question": action.ask(remaining.changed),
@@ -419,7 +425,7 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
         "neighbours": _neighbours(page, request, action, matching),
         "fields": {"position": progress.sign(salt)},
         "button": button if remaining.changed else "",
-        "has_begun": bool(progress.after),
+        "has_begun": has_begun,
         "back_url": list_url,
     }
     return page.render_page(request, "question.html", context)

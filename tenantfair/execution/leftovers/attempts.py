@@ -20,13 +20,15 @@ logger = logging.getLogger("tenantfair.execution")
 CHECK_SECONDS: Final = 0.2
 
 
-def ending(control: CallControl, attempt: Callable[[], Outcome]) -> Outcome:
+def ending(control: CallControl, attempt: Callable[[], Outcome], *, awaits_jobs: bool = True) -> Outcome:
     """Return `attempt()`, and end what the call under `control` has started. Use it within `watching()`."""
     owner, outcome = begin(control, threading.get_ident()), None
     try:
         outcome = attempt()
         return outcome
     finally:
+        if not awaits_jobs:
+            owner.jobs.clear()
         end(owner, outcome)
 
 
@@ -44,7 +46,7 @@ def end(owner: Owner, outcome: Outcome | None, *, may_block: bool = True) -> Non
             processes.stop(processes.started_by(owner))
             threads.stop(owner)
             # No retry may run beside the others. If they go on, the attempt is stuck, and its process ends.
-            while may_block and not control.is_abandoned and processes.any_left(owner):
+            while may_block and not control.is_abandoned and (owner.jobs or processes.any_left(owner)):
                 time.sleep(CHECK_SECONDS)
     if owner.is_cut_off:
         # The task has seen its process die, so whatever it has made of that must not be stored.

@@ -63,17 +63,22 @@ def _run_thread(owner: Owner | None, run: Callable[[], None], thread: threading.
 
 
 def _submit(submit: Callable[..., Any], pool: object, job: Any, /, *args: Any, **kwargs: Any) -> Any:
+    owner = owners.current()
     # Other interpreters, which a subclass may use, take only what can be pickled.
     if type(pool).__module__ != "concurrent.futures.interpreter":
         if current_meter() is not None:
             job = with_current_schema(job)
         idents = _pool_threads.setdefault(pool, set())
-        job = partial(_run_job, Helper(owners.current()), idents, with_current_meter(job))
+        job = partial(_run_job, Helper(owner), idents, with_current_meter(job))
     before = _is_submitting.set(True)
     try:
-        return submit(pool, job, *args, **kwargs)
+        future = submit(pool, job, *args, **kwargs)
     finally:
         _is_submitting.reset(before)
+    if owner is not None:
+        owner.jobs.add(future)
+        future.add_done_callback(owner.jobs.discard)
+    return future
 
 
 def _run_job(helper: Helper, idents: set[int], job: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:

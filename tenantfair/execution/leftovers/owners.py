@@ -5,9 +5,10 @@ from __future__ import annotations
 import math
 import threading
 from collections.abc import Hashable
+from concurrent.futures import Future
 from contextvars import ContextVar
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from tenantfair.execution.control import CallControl
 
@@ -23,6 +24,8 @@ class Owner:
     ended_at: float = math.inf
     # Its processes were killed because the worker's process is ending.
     is_cut_off: bool = False
+    # What it has submitted to thread pools, until that is done.
+    jobs: set[Future[Any]] = field(default_factory=set)
 
     @property
     def has_ended(self) -> bool:

@@ -33,7 +33,11 @@ SELECT
     ((run).started_at >= (run).expires_at) IS TRUE AS is_late,
     (run).batch_id,
     (run).key_held_since,
-    ((run).wait_until <= (run).claimed_at) IS TRUE AS has_waited_out,
+    CASE WHEN (run).wait_until <= (run).claimed_at
+        -- The time is _TIMED_OUT of runs/manage.py.
+        THEN (run).wait_until = '1970-01-01 00:00:00.000001+00' OR (run).pending_signals = '[]'
+        ELSE false
+    END AS has_waited_out,
     {{ fitting_payloads }},
     (run).poisoned_at,
     (run).poison_reason,

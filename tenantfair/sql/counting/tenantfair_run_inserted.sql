@@ -19,6 +19,7 @@ CREATE OR REPLACE FUNCTION tenantfair_run_inserted()
 AS $tenantfair_run_inserted$
 DECLARE
     v_is_misnamed boolean;
+    v_has_keys    boolean;
 BEGIN
     IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME
@@ -49,7 +50,8 @@ BEGIN
         INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id, serial_key)
         SELECT * FROM inserted WHERE unfinished > 0::bigint AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''))
     )
-    SELECT true INTO v_is_misnamed FROM inserted WHERE NOT tenantfair_tenant_is_well_formed(nullif(scope_key, ''));
+    SELECT bool_or(NOT tenantfair_tenant_is_well_formed(nullif(scope_key, ''))), bool_or(serial_key IS NOT NULL)
+    INTO v_is_misnamed, v_has_keys FROM inserted;
     IF v_is_misnamed THEN
         RAISE EXCEPTION 'a tenant id is in form NFC, has 1..255 bytes, no control characters, no white space at its ends'
             USING
@@ -57,6 +59,15 @@ BEGIN
                 CONSTRAINT = 'tenantfair_run_tenant',
                 TABLE = 'tenantfair_run',
                 COLUMN = 'tenant_id';
+    END IF;
+    IF v_has_keys THEN
+        PERFORM tenantfair_keep_order(scope_key, serial_key, min(enqueued_at), pg_catalog.array_agg(id))
+        FROM new_runs
+        WHERE serial_key IS NOT NULL
+        GROUP BY scope_key, serial_key
+        -- The runs that a move brings were enqueued before this transaction, and keep their times.
+        HAVING min(enqueued_at) >= least(transaction_timestamp(), statement_timestamp())
+            AND max(enqueued_at) <= clock_timestamp();
     END IF;
     RETURN NULL;
 END

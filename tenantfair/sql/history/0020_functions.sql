@@ -26,6 +26,77 @@ BEGIN
 END
 $tenantfair_next_nudged$;
 
+CREATE OR REPLACE FUNCTION tenantfair_pass_keys(p_notes tenantfair_pending[])
+    RETURNS SETOF text
+    LANGUAGE plpgsql
+    SET search_path FROM CURRENT
+AS $tenantfair_pass_keys$
+DECLARE
+    c_now CONSTANT timestamptz := clock_timestamp();
+    -- Further keys are left to the workers, so that the counts are not locked for long.
+    v_left  integer := 1000;
+    v_scope text;
+    v_key   text;
+    v_first bigint;
+    v_holds boolean;
+    v_is_moving   boolean;
+    v_held_at     timestamptz;
+    v_enqueued_at timestamptz;
+BEGIN
+    FOR v_scope, v_key IN SELECT DISTINCT scope_key, serial_key FROM pg_catalog.unnest(p_notes) LOOP
+        -- Earlier runs of a moving tenant may be on the other database. The end of the hold notes all its keys.
+        SELECT
+            coalesce(moved_to, moving_from) IS NOT NULL,
+            CASE WHEN move_state ? 'held_on'::text THEN (move_state ->> 'held_at'::text)::timestamptz END
+        INTO v_is_moving, v_held_at FROM tenantfair_partition WHERE scope_key = v_scope;
+        CONTINUE WHEN v_is_moving;
+        v_left := v_left - 1;
+        IF v_key = ''::text THEN
+            INSERT INTO tenantfair_handover (scope_key, serial_key)
+            SELECT DISTINCT scope_key, serial_key FROM tenantfair_run
+            WHERE scope_key = v_scope AND serial_key > ''::text AND finished_at IS NULL;
+            CONTINUE;
+        ELSIF v_left < 0 THEN
+            INSERT INTO tenantfair_handover (scope_key, serial_key) VALUES (v_scope, v_key);
+            CONTINUE;
+        END IF;
+
+        SELECT id, key_held_since IS NOT NULL, enqueued_at INTO v_first, v_holds, v_enqueued_at FROM tenantfair_run
+        WHERE scope_key = v_scope AND serial_key = v_key AND finished_at IS NULL
+        ORDER BY key_held_since, enqueued_at, id LIMIT 1;
+        CONTINUE WHEN NOT FOUND;
+
+        IF v_holds THEN
+            -- A run that is forwarded late may bring a key that is held here already. It has the higher id.
+            FOR v_first IN
+                SELECT id FROM tenantfair_run
+                WHERE scope_key = v_scope AND serial_key = v_key AND finished_at IS NULL AND key_held_since IS NOT NULL
+                ORDER BY id + 0::bigint OFFSET 1
+            LOOP
+                UPDATE tenantfair_run SET key_held_since = NULL WHERE id = v_first AND claim_token IS NULL;
+            END LOOP;
+            CONTINUE;
+        END IF;
+
+        -- Since the tenant was held on a move's target, some processes may have enqueued there.
+        CONTINUE WHEN v_enqueued_at >= v_held_at;
+
+        -- A wait for the run could deadlock with cancel(), which locks the run before the count.
+        UPDATE tenantfair_run
+        SET status = 'running', wake_at = least(enqueued_at, c_now), key_held_since = c_now, updated_at = c_now
+        WHERE id = (SELECT id FROM tenantfair_run WHERE id = v_first FOR NO KEY UPDATE SKIP LOCKED)
+            AND NOT EXISTS (
+                SELECT FROM tenantfair_handover WHERE scope_key = v_scope AND serial_key = v_key AND not_before > c_now
+            );
+        IF NOT FOUND THEN
+            INSERT INTO tenantfair_handover (scope_key, serial_key) VALUES (v_scope, v_key);
+        ELSE
+            RETURN NEXT v_scope;
+        END IF;
+    END LOOP;
+END
+$tenantfair_pass_keys$;
+
 CREATE OR REPLACE FUNCTION tenantfair_plan_turns(
     p_cursor tenantfair_cursor, p_demand integer, p_limit integer, p_share text, p_request tenantfair_request
 )
@@ -75,6 +146,68 @@ CREATE OR REPLACE FUNCTION tenantfair_ring(p_after bigint, p_until bigint, p_que
 AS $tenantfair_ring$
     SELECT * FROM tenantfair_nudged(p_after, p_until, p_queues, tenantfair_eras())
 $tenantfair_ring$;
+
+CREATE OR REPLACE FUNCTION tenantfair_run_inserted()
+    RETURNS trigger
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+AS $tenantfair_run_inserted$
+DECLARE
+    v_is_misnamed boolean;
+    v_has_keys    boolean;
+BEGIN
+    IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
+        RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME
+            USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    -- A single enqueue has nothing to add up, and starting the aggregates below takes longer than noting it.
+    IF NOT EXISTS (SELECT FROM new_runs OFFSET 1) THEN
+        INSERT INTO tenantfair_pending (scope_key, delta, due_at)
+        SELECT scope_key, 1, coalesce(wake_at, '-infinity') FROM new_runs
+        WHERE finished_at IS NULL AND batch_stage IS NULL AND serial_key IS NULL
+            AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''));
+        IF FOUND THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    WITH inserted AS MATERIALIZED (
+        SELECT
+            scope_key,
+            count(*) FILTER (WHERE finished_at IS NULL) AS unfinished,
+            min(coalesce(wake_at, CASE WHEN serial_key IS NULL THEN '-infinity' ELSE 'infinity' END::timestamptz))
+                FILTER (WHERE finished_at IS NULL) AS due_at,
+            CASE WHEN batch_stage IS NOT NULL THEN batch_id END AS member_of,
+            serial_key
+        FROM new_runs
+        GROUP BY scope_key, member_of, serial_key
+    ),
+    noted AS (
+        INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id, serial_key)
+        SELECT * FROM inserted WHERE unfinished > 0::bigint AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''))
+    )
+    SELECT bool_or(NOT tenantfair_tenant_is_well_formed(nullif(scope_key, ''))), bool_or(serial_key IS NOT NULL)
+    INTO v_is_misnamed, v_has_keys FROM inserted;
+    IF v_is_misnamed THEN
+        RAISE EXCEPTION 'a tenant id is in form NFC, has 1..255 bytes, no control characters, no white space at its ends'
+            USING
+                ERRCODE = 'check_violation',
+                CONSTRAINT = 'tenantfair_run_tenant',
+                TABLE = 'tenantfair_run',
+                COLUMN = 'tenant_id';
+    END IF;
+    IF v_has_keys THEN
+        PERFORM tenantfair_keep_order(scope_key, serial_key, min(enqueued_at), pg_catalog.array_agg(id))
+        FROM new_runs
+        WHERE serial_key IS NOT NULL
+        GROUP BY scope_key, serial_key
+        -- The runs that a move brings were enqueued before this transaction, and keep their times.
+        HAVING min(enqueued_at) >= least(transaction_timestamp(), statement_timestamp())
+            AND max(enqueued_at) <= clock_timestamp();
+    END IF;
+    RETURN NULL;
+END
+$tenantfair_run_inserted$;
 
 CREATE OR REPLACE FUNCTION tenantfair_scan(
     p_after bigint, p_until bigint, p_limit integer, p_borrowers boolean, p_share text, p_request tenantfair_request
@@ -138,6 +271,50 @@ BEGIN
     );
 END
 $tenantfair_scan$;
+
+CREATE OR REPLACE FUNCTION tenantfair_serial_run_changed()
+    RETURNS trigger
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+    SET enable_seqscan = off
+    SET enable_bitmapscan = off
+AS $tenantfair_serial_run_changed$
+BEGIN
+    IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
+        RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    IF TG_OP = 'UPDATE'::text AND NEW.finished_at IS NULL THEN
+        -- A retry, a signal and an interrupt all queue the run.
+        IF OLD.finished_at IS NOT NULL OR NEW.key_held_since IS NULL AND NEW.status = 'running'::text THEN
+            UPDATE tenantfair_run
+            SET
+                status = 'waiting', key_held_since = NULL, wake_at = NULL, tenant_admitted_at = NULL, poisoned_at = NULL,
+                poison_reason = NULL
+            WHERE id = NEW.id;
+        END IF;
+        IF OLD.finished_at IS NULL AND (OLD.claim_token IS NULL OR NEW.key_held_since IS NOT NULL) THEN
+            RETURN NULL;
+        END IF;
+    ELSIF OLD.finished_at IS NOT NULL THEN
+        RETURN NULL;
+    END IF;
+    -- A run that its worker has found expired is cancelled too, but has no start.
+    IF OLD.claim_token IS NOT NULL
+        AND (TG_OP = 'DELETE'::text OR NEW.finished_at IS NULL OR NEW.status = 'cancelled'::text AND NEW.started_at IS NOT NULL)
+    THEN
+        -- The task goes on for a while, so its lease goes on here.
+        INSERT INTO tenantfair_handover (scope_key, serial_key, not_before, run_id, claim_token)
+        VALUES (
+            OLD.scope_key, OLD.serial_key, OLD.claimed_at + (statement_timestamp() - tenantfair_expired_before()),
+            OLD.run_id, OLD.claim_token
+        );
+    END IF;
+    INSERT INTO tenantfair_pending (scope_key, delta, due_at, serial_key)
+    VALUES (OLD.scope_key, 0, 'infinity', OLD.serial_key);
+    RETURN NULL;
+END
+$tenantfair_serial_run_changed$;
 
 CREATE OR REPLACE FUNCTION tenantfair_untidy_positions()
     RETURNS bigint[]

@@ -87,6 +87,8 @@ accepted AS (
             ELSE coalesce(held.due_at, clock.now)
         END,
         wait_until = CASE
+            -- A signal that came after a timeout is kept only from retries.
+            WHEN held.step = 'yielded' AND run.pending_signals <> '[]' THEN NULL
             WHEN held.is_wait IS NULL THEN run.wait_until
             WHEN held.is_wait THEN coalesce(held.due_at, (clock.now AT TIME ZONE 'UTC' + held.delay) AT TIME ZONE 'UTC')
         END,

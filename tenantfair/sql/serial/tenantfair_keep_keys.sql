@@ -1,4 +1,4 @@
--- Keeps the keys of cancelled attempts for another lease while their tasks execute, and frees them afterwards.
+-- Keeps the keys of cancelled and interrupted attempts for another lease while their tasks execute, and frees them afterwards.
 CREATE OR REPLACE FUNCTION tenantfair_keep_keys(p_tokens uuid[], p_are_executing boolean)
     RETURNS void
     LANGUAGE plpgsql

@@ -13,11 +13,17 @@ DECLARE
     v_key   text;
     v_first bigint;
     v_holds boolean;
+    v_is_moving   boolean;
+    v_held_at     timestamptz;
+    v_enqueued_at timestamptz;
 BEGIN
     FOR v_scope, v_key IN SELECT DISTINCT scope_key, serial_key FROM pg_catalog.unnest(p_notes) LOOP
         -- Earlier runs of a moving tenant may be on the other database. The end of the hold notes all its keys.
-        PERFORM FROM tenantfair_partition WHERE scope_key = v_scope AND coalesce(moved_to, moving_from) IS NOT NULL;
-        CONTINUE WHEN FOUND;
+        SELECT
+            coalesce(moved_to, moving_from) IS NOT NULL,
+            CASE WHEN move_state ? 'held_on'::text THEN (move_state ->> 'held_at'::text)::timestamptz END
+        INTO v_is_moving, v_held_at FROM tenantfair_partition WHERE scope_key = v_scope;
+        CONTINUE WHEN v_is_moving;
         v_left := v_left - 1;
         IF v_key = ''::text THEN
             INSERT INTO tenantfair_handover (scope_key, serial_key)
@@ -29,7 +35,7 @@ BEGIN
             CONTINUE;
         END IF;
 
-        SELECT id, key_held_since IS NOT NULL INTO v_first, v_holds FROM tenantfair_run
+        SELECT id, key_held_since IS NOT NULL, enqueued_at INTO v_first, v_holds, v_enqueued_at FROM tenantfair_run
         WHERE scope_key = v_scope AND serial_key = v_key AND finished_at IS NULL
         ORDER BY key_held_since, enqueued_at, id LIMIT 1;
         CONTINUE WHEN NOT FOUND;
@@ -45,6 +51,9 @@ BEGIN
             END LOOP;
             CONTINUE;
         END IF;
+
+        -- Since the tenant was held on a move's target, some processes may have enqueued there.
+        CONTINUE WHEN v_enqueued_at >= v_held_at;
 
         -- A wait for the run could deadlock with cancel(), which locks the run before the count.
         UPDATE tenantfair_run

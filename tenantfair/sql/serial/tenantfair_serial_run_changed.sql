@@ -1,4 +1,5 @@
--- Notes the key of a run that has finished, is deleted or is retried, and keeps a run without its key from being due.
+-- Notes the key of a run that has finished, or is deleted, retried or interrupted, and keeps a run without its key from
+-- being due. An interrupt gives up the key together with the claim.
 CREATE OR REPLACE FUNCTION tenantfair_serial_run_changed()
     RETURNS trigger
     LANGUAGE plpgsql
@@ -20,14 +21,15 @@ BEGIN
                 poison_reason = NULL
             WHERE id = NEW.id;
         END IF;
-        IF OLD.finished_at IS NULL THEN
+        IF OLD.finished_at IS NULL AND (OLD.claim_token IS NULL OR NEW.key_held_since IS NOT NULL) THEN
             RETURN NULL;
         END IF;
     ELSIF OLD.finished_at IS NOT NULL THEN
         RETURN NULL;
+    END IF;
     -- A run that its worker has found expired is cancelled too, but has no start.
-    ELSIF OLD.claim_token IS NOT NULL
-        AND (TG_OP = 'DELETE'::text OR NEW.status = 'cancelled'::text AND NEW.started_at IS NOT NULL)
+    IF OLD.claim_token IS NOT NULL
+        AND (TG_OP = 'DELETE'::text OR NEW.finished_at IS NULL OR NEW.status = 'cancelled'::text AND NEW.started_at IS NOT NULL)
     THEN
         -- The task goes on for a while, so its lease goes on here.
         INSERT INTO tenantfair_handover (scope_key, serial_key, not_before, run_id, claim_token)

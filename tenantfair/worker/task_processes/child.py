@@ -123,7 +123,8 @@ class Child:
             return outcome
 
         with naming_database(using, in_message=setup.names_database):
-            return leftovers.ending(monitor.control, attempt)
+            # The jobs of a stopped attempt end with this process, before the outcome is stored.
+            return leftovers.ending(monitor.control, attempt, awaits_jobs=False)
 
     def _close_sessions(self) -> None:
         self._idle.discard()

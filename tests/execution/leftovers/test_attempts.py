@@ -5,6 +5,12 @@ from __future__ import annotations
 import asyncio
 import math
 import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+import time
+from tenantfair.execution.leftovers import attempts as ending
+from tests.execution.leftovers.rig import wait
 
 import pytest
 
@@ -78,3 +84,35 @@ def test_the_processes_of_an_abandoned_thread_end(settings, monkeypatch):
         runs.cancel(run_id)
 
         until(lambda: not exists(pid), "the process ends")
+
+
+JOBS = SimpleNamespace()
+
+
+@task
+async def await_a_job(number):
+    def job():
+        if number == 1:
+            JOBS.begun.set()
+            wait(JOBS.released)
+        JOBS.ended.append(number)
+        JOBS.released.set()
+
+    await asyncio.get_running_loop().run_in_executor(JOBS.pool, job)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("event_loop", [False, True])
+def test_the_next_run_of_a_key_waits_for_the_jobs_of_a_stopped_attempt(settings, monkeypatch, event_loop):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "STOP_GRACE": 600, "HEARTBEAT_INTERVAL": 0.1}
+    JOBS.begun, JOBS.released, JOBS.ended = threading.Event(), threading.Event(), []
+    # The first job ends once its attempt waits for it, or else after the second.
+    clock = SimpleNamespace(monotonic=time.monotonic, sleep=lambda _: JOBS.released.set())
+    monkeypatch.setattr(ending, "time", clock)
+    first, second = (runs.enqueue(await_a_job, args=[n], tenant_id="a", serial_key="k") for n in (1, 2))
+
+    with ThreadPoolExecutor(2) as JOBS.pool, running(Worker(event_loop=event_loop, interval=0.05)):
+        wait(JOBS.begun)
+        runs.cancel(first)
+        runs.wait(second, timeout=60)
+    assert JOBS.ended == [1, 2]

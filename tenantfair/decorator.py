@@ -45,6 +45,7 @@ class TaskKeywords(TypedDict, total=False):
     expires: Seconds | None
     debounce: Seconds | None
     serial_key: Callable[..., UniqueKey | None] | None
+    on_end: compat.AnyTask | None
 
 
 # In each pair of overloads, the first gives an `async def` task the type of its awaited result.

@@ -64,6 +64,7 @@ TRIGGERS: Final = {
     "tenantfair_run.tenantfair_keyed_run_changed": "",
     "tenantfair_run.tenantfair_run_changed": "",
     "tenantfair_run.tenantfair_run_deleted": "",
+    "tenantfair_run.tenantfair_run_ended": "",
     "tenantfair_run.tenantfair_run_inserted": "",
     "tenantfair_run.tenantfair_run_truncate_guard": "",
     "tenantfair_run.tenantfair_run_truncated": "",
@@ -83,7 +84,10 @@ _OTHER_COLUMNS: Final = {
         *("xid", "opens", "scope_key", "delta", "gathers", "due_at", "place", "total"),
         *("batch_id", "completed", "failed", "cancelled", "cancels", "adds_to", "serial_key"),
     ),
-    "tenantfair_absorbed": ("id", "xid", "scope_key", "unique_key", "task_path", "run", "keyless_run"),
+    "tenantfair_absorbed": (
+        *("id", "xid", "scope_key", "unique_key", "task_path", "run"),
+        *("keyless_run", "serial_key"),
+    ),
     "tenantfair_nudge": ("ring_position", "scope_key", "queue_name", "era"),
     "tenantfair_alarm": (
         *("ring_position", "scope_key", "due_at", "claimed_at", "is_limited"),
@@ -101,6 +105,7 @@ OTHERS: Final = (
     *(("column", f"{table}.{column}") for table, columns in _OTHER_COLUMNS.items() for column in columns),
     ("constraint", "tenantfair_partition_parent"),
     ("constraint", "tenantfair_schedule_partition"),
+    ("index", "tenantfair_absorbed_ends"),
     ("index", "tenantfair_absorbed_key"),
     ("index", "tenantfair_alarm_claimed"),
     ("index", "tenantfair_alarm_due"),

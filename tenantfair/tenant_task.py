@@ -24,6 +24,7 @@ from tenantfair.core.task_options import (
     TaskOptions,
     UniqueKey,
     require_arguments_fit,
+    require_on_end_fits,
 )
 from tenantfair.exceptions import InvalidRun, InvalidTenant
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
@@ -57,6 +58,7 @@ class TenantTask(GenericTask[P, R]):
     expires: Seconds | None = field(default=None, repr=False)
     debounce: Seconds | None = field(default=None, repr=False)
     serial_key: Callable[..., UniqueKey | None] | None = field(default=None, repr=False)
+    on_end: AnyTask | None = field(default=None, repr=False)
     # Set by `tenantfair.task`: `runs` refuses arguments that do not fit, even if the task has no options.
     checks_arguments: bool = field(default=False, repr=False)
     options: TaskOptions = field(init=False, repr=False)
@@ -75,6 +77,11 @@ class TenantTask(GenericTask[P, R]):
             raise InvalidTask("debounce needs unique_key, which says which enqueues share a call")
         if self.options.serial_key is not None and self.options.unique_key is not None:
             raise InvalidTask("a task with a serial_key cannot have a unique_key, which drops enqueues")
+        if self.options.on_end is not None:
+            try:
+                require_on_end_fits(self, self.options.on_end)
+            except TypeError as error:
+                raise InvalidTask(f"the on_end task must take the task's arguments: {error}") from None
 
     def using(
         self,
@@ -162,6 +169,7 @@ def task_options(
     expires: Seconds | None = None,
     debounce: Seconds | None = None,
     serial_key: Callable[..., UniqueKey | None] | None = None,
+    on_end: AnyTask | None = None,
 ) -> Callable[[T], T]:
     """Return a decorator that sets options on a task. It goes above `@task`.
 
@@ -175,6 +183,7 @@ def task_options(
     - `expires`: how long after its due time a run may still have its first start. Then it is cancelled.
     - `debounce`: how long a run with a unique key waits for more enqueues. A later one gives another call.
     - `serial_key`: a function like `unique_key`. A tenant's runs with one key run one at a time, in order.
+    - `on_end`: a task that runs once after each end of a run, with the same tenant and arguments.
 
     Durations are seconds, timedeltas or text such as "5m". `InvalidTask` names an option that cannot work.
     """
@@ -188,6 +197,7 @@ def task_options(
         "expires": expires,
         "debounce": debounce,
         "serial_key": serial_key,
+        "on_end": on_end,
     }
     _validated(given)
 

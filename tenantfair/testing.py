@@ -12,10 +12,10 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from dataclasses import fields, replace
+from dataclasses import asdict, fields, replace
 from datetime import datetime, timedelta
 from itertools import chain
-from typing import Any
+from typing import Any, get_args
 
 from django.db.models import F, QuerySet
 
@@ -31,6 +31,7 @@ from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.db.transactions import kept_usable
 from tenantfair.exceptions import ConfigurationError, InvalidRun
 from tenantfair.execution import LeaseMonitor, RunContext, execute, from_lease, in_memory
+from tenantfair.execution.ended import Ended, EndState, stored_end
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.poisoned import report_poisoned
 from tenantfair.immediate import ImmediateBackend
@@ -189,10 +190,12 @@ def make_context(
     state: Any = None,
     signals: Sequence[Any] = (),
     timed_out: bool = False,
+    ended: EndState | Ended | None = None,
 ) -> RunContext:
     """Return a context for `task.call(context, ...)`, which needs no database.
 
     A checkpoint changes its `state`. `wait()`, `snooze()` and `yield_()` raise `AttemptEnded`.
+    `ended` is for an `on_end` task: a state, or an `Ended` with a run's id and an error.
     """
     if not isinstance(task, Task):
         raise InvalidTask(f"expected a Task, not a {type(task).__name__}")
@@ -212,9 +215,17 @@ def make_context(
         state=payloads.normalize(state, what="state"),
         signals=payloads.normalize(list(signals), what="signals"),
         has_waited_out=timed_out and not signals,
+        ended=None if ended is None else _stored_end(ended),
         worker_ids=["test"],
     )
     return RunContext(task_result=from_lease(task, lease), running=in_memory.attempt_at(lease))
+
+
+def _stored_end(given: EndState | Ended) -> str:
+    ended = given if isinstance(given, Ended) else Ended(state=given, run_id=new_run_id())
+    if ended.state not in get_args(EndState):
+        raise InvalidRun(f"ended is one of {', '.join(get_args(EndState))}, not {ended.state!r}")
+    return stored_end(ended.state, ended.run_id, ended.error and asdict(ended.error))
 
 
 def _is_same_call(task: AnyTask, run: RunView, args: Any = None, kwargs: Any = None) -> bool:

@@ -16,6 +16,7 @@ from tests.support.claims import ClaimDomain, open_claim_domain
 from tests.support.db.emptying import deleting_instead_of_flushing
 from tests.support.db.many_databases import east  # noqa: F401 - a fixture
 from tests.support.db.templates import drop_databases
+from tests.support.ends import TOLD
 
 pytest.register_assert_rewrite("tests.support.randomized.model_check")
 
@@ -109,3 +110,10 @@ def domain(db: None) -> Iterator[ClaimDomain]:
     """An empty domain in mode tenant_fair with a cap of 10, cleared after the test."""
     with open_claim_domain() as found:
         yield found
+
+
+@pytest.fixture
+def told() -> list[tuple[str, str]]:
+    """The name and the state of each end, in the order in which `tests.support.ends.mark` hears of them."""
+    TOLD.clear()
+    return TOLD

@@ -12,7 +12,7 @@ from uuid import UUID
 WorkClass = Literal["admitted_ready", "queued_ready", "expired"]
 Preference = Literal["ready", "expired"]
 
-_SECRET = frozenset({"claim_token", "args", "kwargs", "state", "signals", "errors", "progress"})
+_SECRET = frozenset({"claim_token", "args", "kwargs", "state", "signals", "errors", "ended", "progress"})
 
 
 class Lease(NamedTuple):
@@ -61,6 +61,8 @@ class Lease(NamedTuple):
     key_held_since: datetime | None = None
     # Whether the run's last wait has timed out: a claim came after its end, and before any signal.
     has_waited_out: bool = False
+    # In a run of an `on_end` task, the JSON text of the end which it follows.
+    ended: str | None = None
     # The JSON text of the attempt's progress, which a checkpoint or an outcome is to store.
     progress: str | None = None
 

@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
+from tenantfair.compat import AnyTask, Task
 from tenantfair.exceptions import DoNotRetry, InvalidRun
 from tenantfair.quantities import is_integer, read_seconds, shown
 
@@ -41,6 +42,7 @@ class TaskOptions:
     expires: float | None = None
     debounce: float | None = None
     serial_key: Callable[..., UniqueKey | None] | None = None
+    on_end: AnyTask | None = None
 
     @classmethod
     def of(cls, **given: Any) -> TaskOptions:
@@ -129,6 +131,24 @@ def _function(value: Any, what: str) -> Callable[..., Any]:
     return function
 
 
+def _on_end(value: object) -> AnyTask:
+    if not isinstance(value, Task):
+        raise InvalidRun(f"on_end is a task, not {shown(value)}: decorate the function with @task")
+    own = options_of(value)
+    refused = {
+        "on_end": own.on_end,
+        "unique_key, which drops runs": own.unique_key,
+        "expires, which drops runs": own.expires,
+        "serial_key; its runs keep the order of the ends": own.serial_key,
+        "run_after": value.run_after,
+        "a tenant; it gets that of the run": getattr(value, "tenant", None),
+    }
+    for what, given in refused.items():
+        if given is not None:
+            raise InvalidRun(f"the on_end task {value.name} cannot have {what}")
+    return value
+
+
 _CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
     "retry_limit": _retry_limit,
     "retry_on": _retry_on,
@@ -139,6 +159,7 @@ _CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
     "isolated": _isolated,
     "expires": validate_expires,
     "debounce": lambda value: _seconds(value, "debounce"),
+    "on_end": _on_end,
 }
 
 
@@ -157,6 +178,26 @@ def require_arguments_fit(function: Callable[..., Any], positional: int, names: 
     without a signature, such as `str`, passes.
     """
     (_cached_bind if isinstance(function, Hashable) else _bind)(function, positional, names)
+
+
+def require_on_end_fits(task: AnyTask, on_end: AnyTask) -> None:
+    """Raise `TypeError` if `on_end` takes the parameters of `task` neither by position nor by name.
+
+    What depends on the call, such as an argument that is left out, is checked at the enqueue.
+    """
+    parameters = list(signature_of(task.func).parameters.values())
+    if any(each.kind in {each.VAR_POSITIONAL, each.VAR_KEYWORD} for each in parameters):
+        return
+    del parameters[: task.takes_context]
+
+    def require_fit(first_named: int) -> None:
+        names = tuple(each.name for each in parameters if each.kind >= first_named)
+        require_arguments_fit(on_end.func, on_end.takes_context + len(parameters) - len(names), names)
+
+    try:
+        require_fit(inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    except TypeError:
+        require_fit(inspect.Parameter.KEYWORD_ONLY)
 
 
 def _bind(function: Callable[..., Any], positional: int, names: tuple[str, ...]) -> None:

@@ -8,12 +8,14 @@ from tenantfair.execution.context import (
     RunContext,
 )
 from tenantfair.execution.control import TaskInterrupted
+from tenantfair.execution.ended import Ended
 from tenantfair.execution.execute import execute
 from tenantfair.execution.resolve import UnknownTask, resolve
 from tenantfair.execution.results import change, from_lease, task_errors
 
 __all__ = [
     "AttemptEnded",
+    "Ended",
     "LeaseMonitor",
     "RunContext",
     "TaskInterrupted",

@@ -33,9 +33,10 @@ from tenantfair.compat import (
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads, values
 from tenantfair.db import sqlstates
-from tenantfair.exceptions import StaleClaim, TaskTimeout
+from tenantfair.exceptions import InvalidRun, StaleClaim, TaskTimeout
 from tenantfair.execution import frames
 from tenantfair.execution.control import CallControl
+from tenantfair.execution.ended import Ended, read_end
 from tenantfair.runs import UNSET, Outcome
 from tenantfair.runs.outcomes import retry_backoff
 from tenantfair.runs.progress import Meter, checked
@@ -235,6 +236,13 @@ class RunContext(AnyTaskContext):
     def batch_id(self) -> UUID | None:
         """The batch of a member or of an `on_failure` run, None for any other run."""
         return self.running.lease.batch_id
+
+    @property
+    def ended(self) -> Ended:
+        """The end that an `on_end` task is told of. Raises `InvalidRun` in any other run."""
+        if (stored := self.running.lease.ended) is None:
+            raise InvalidRun("context.ended is only for a run that follows the end of another, by on_end=")
+        return read_end(stored)
 
     @property
     def state(self) -> Any:

@@ -45,7 +45,7 @@ from tenantfair.execution.sessions import task as sessions
 from tenantfair.execution.sessions import turns
 from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.execution.tracing import traced
-from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Yielded
+from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Yielded, backlog
 from tenantfair.runs.log_facts import about, end_facts, end_line
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
@@ -238,6 +238,8 @@ class _Execution:
         tenant_id = lease.tenant_id
         set_run_tenant(tenant_id)
         with self.attempt.monitor.meter.current(lease.claim_token, lease.run_id), ExitStack() as stack:
+            if lease.ended is not None:
+                stack.enter_context(backlog.with_margin())
             if caches is not None:
                 caches.install()
                 stack.callback(caches.close)

@@ -16,17 +16,20 @@ from django.db import connections
 from django.utils import timezone
 
 from tenantfair.claim.records import Lease
-from tenantfair.compat import AnyTaskResult, TaskResultStatus
+from tenantfair.compat import AnyTask, AnyTaskResult, TaskResultStatus
 from tenantfair.core import payloads
+from tenantfair.core.task_options import options_of
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.db.transactions import kept_usable
 from tenantfair.execution.context import Attempt, LeaseMonitor
+from tenantfair.execution.ended import stored_end
 from tenantfair.execution.execute import Steps
 from tenantfair.execution.isolation import SharedCaches
-from tenantfair.execution.results import change, task_errors
+from tenantfair.execution.results import change, from_lease, task_errors
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Outcome, Retry, Snoozed, Waiting, Yielded
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.runs.outcomes import outcome_name
+from tenantfair.tenants import TENANTLESS
 
 _WORKER_ID: Final = "immediate"
 _MOST_ATTEMPTS: Final = 10_000
@@ -121,9 +124,23 @@ def start(result: AnyTaskResult) -> None:
         if _store(run, _execute(run, due)):
             # No later run of its key may overtake it.
             due.insert(0 if run.serial_key else len(due), run)
+        elif run.result.is_finished and (on_end := options_of(run.result.task).on_end):
+            due.appendleft(_after_end(run, on_end))
         if not due:
             return
     raise RuntimeError(f"{_MOST_ATTEMPTS} attempts have run, and {due[0].lease.task_path} is still due")
+
+
+def _after_end(ended: _Run, on_end: AnyTask) -> _Run:
+    """Create the run of the `on_end` task of a finished run."""
+    lease = ended.lease
+    new = NewRun(task=on_end, args=lease.args, kwargs=lease.kwargs, tenant_id=lease.tenant_id or TENANTLESS)
+    run = _runs[str(create(new).run_id)]
+    state = "completed" if ended.result.status == TaskResultStatus.SUCCESSFUL else "failed"
+    run.lease = run.lease._replace(ended=stored_end(state, lease.run_id, next(reversed(lease.errors), None)))
+    # As in the database, no later end overtakes it.
+    run.result, run.serial_key = from_lease(on_end, run.lease), "end"
+    return run
 
 
 def _execute(run: _Run, due: deque[_Run]) -> Outcome:

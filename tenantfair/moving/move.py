@@ -186,8 +186,8 @@ class _Move:
         running = self._count_running()
         arriving = batches.count_arriving(self.route)
         self._report(running=running, key_taken=0, protected=0)
-        self._send_runs()
-        self._report(key_taken=self.result.key_taken + arriving)
+        running += self._send_runs()
+        self._report(running=running, key_taken=self.result.key_taken + arriving)
         self._add(transfer.send_periodic_tasks(self.route))
         if running:
             return False
@@ -198,16 +198,18 @@ class _Move:
         self._report(held=False, moved=not (self.result.key_taken or self.result.protected))
         return not self.result.key_taken
 
-    def _send_runs(self) -> None:
-        """Send the runs, and then the follow-ups that were waiting for the keys of those runs."""
+    def _send_runs(self) -> int:
+        """Send the runs, and then their follow-ups. Return how many ends have yet to become runs."""
         route = self.route
         follow_ups.create_all(route.source_database)
         self._add(transfer.send_runs(route, route.may_leave()))
         follow_ups.create_all(route.source_database)
+        ends = follow_ups.count_ends(route.source_database, route.tenant)
         # Looked up, because a worker may have created them.
-        if route.unfinished_ids(route.may_leave(), Q(unique_key__isnull=False)):
+        if route.unfinished_ids(route.may_leave(), Q(unique_key__isnull=False) | Q(ended__isnull=False)):
             self.result = replace(self.result, key_taken=0, protected=0)
             self._add(transfer.send_runs(route, route.may_leave()))
+        return ends
 
     def _add(self, shipments: Iterable[transfer.Counts]) -> None:
         for counts in shipments:

@@ -5,7 +5,8 @@ target inserts them, together with a receipt. The source deletes them. A tenant 
 time. It is stored under the key "batch", which workers of 0.2.0 read and write too.
 
 The runs of batches have shipments of their own, which list them as "members" instead of "runs". A shipment
-with serial keys has no "periodic_tasks". So versions that would lose a batch or a key cannot deliver either.
+with serial keys has no "periodic_tasks", and one with `on_end` has no list there. So a version that would
+lose a batch, a key or an end cannot deliver them.
 """
 
 from __future__ import annotations
@@ -132,9 +133,9 @@ def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], m
         if exported := rows.export(tasks):
             rows.delete_silently(tasks)
         if any(_runs(route, leaving).values_list("serial_key", flat=True)):
-            route.store(source, batch={"id": uuid4().hex, "runs": leaving, "has_keys": True})
+            route.store(source, batch=_new_shipment(route, runs=leaving, has_keys=True))
         elif leaving or exported:
-            route.store(source, batch={"id": uuid4().hex, "runs": leaving, "periodic_tasks": exported})
+            route.store(source, batch=_new_shipment(route, runs=leaving, periodic_tasks=exported))
     return len(kept_runs) + len(kept_tasks)
 
 
@@ -164,8 +165,19 @@ def _freeze_members(route: Route, may_leave: Q, stuck: set[UUID]) -> list[int] |
         _freeze_runs(route, members)
         # The batches that have no run left after this shipment.
         ends = [str(each) for each in ids if len(page) <= SHIPMENT_SIZE or each < page[-1][1]]
-        route.store(source, batch={"id": uuid4().hex, "members": members, "ends": ends, "periodic_tasks": []})
+        route.store(source, batch=_new_shipment(route, members=members, ends=ends, periodic_tasks=[]))
     return members
+
+
+def _new_shipment(route: Route, **parts: Any) -> dict[str, Any]:
+    runs = _runs(route, parts.get("runs") or parts.get("members", ()))
+    if runs.exclude(on_end__isnull=True, ended__isnull=True).count():
+        parts |= {"has_on_end": True, "periodic_tasks": True}
+    return {"id": uuid4().hex, **parts}
+
+
+def _periodic_tasks(shipment: dict[str, Any]) -> list[rows.Row]:
+    return [] if "has_on_end" in shipment else shipment.get("periodic_tasks", [])
 
 
 def _freeze_runs(route: Route, ids: Sequence[int]) -> None:
@@ -195,10 +207,7 @@ def _deliver(route: Route) -> dict[str, Any] | None:
             _copy_runs(route, shipment["runs"], reset)
             outcome = {"refused": _missing(route, shipment["runs"])}
         rows.insert(
-            route.target_database,
-            PeriodicTask,
-            shipment.get("periodic_tasks", []),
-            unless_taken="tenant, name",
+            route.target_database, PeriodicTask, _periodic_tasks(shipment), unless_taken="tenant, name"
         )
         receipt = {"batch": shipment["id"], **outcome}
         route.store(target, received=received | {route.source: receipt})
@@ -251,9 +260,7 @@ def _delete(route: Route, receipt: dict[str, Any]) -> Counts:
         if whole := [UUID(each) for each in shipment.get("ends", ()) if each not in receipt["stuck"]]:
             batches.forget(route, source, whole)
         route.store(source, batch=None, sent=state["sent"] + len(arrived) if "sent" in state else None)
-    return Counts(
-        runs=len(arrived), periodic_tasks=len(shipment.get("periodic_tasks", [])), key_taken=len(refused)
-    )
+    return Counts(runs=len(arrived), periodic_tasks=len(_periodic_tasks(shipment)), key_taken=len(refused))
 
 
 def _open_shipment(route: Route) -> dict[str, Any] | None:

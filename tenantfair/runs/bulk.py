@@ -86,7 +86,7 @@ def cancel_many(
     caller has one open. `progress` gets the result so far at the start and after each batch.
 
     With `tenant_id` as the only filter, the tenant's open batches of runs are cancelled first, so that no
-    stage and no `on_failure` run follows.
+    stage and no `on_failure` run follows. The runs of `on_end` tasks are spared, unless `task` names them.
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
     keys = {"serial_key": serial_key, "unique_key": unique_key}

@@ -243,32 +243,32 @@ def _duplicates_as_run_exists() -> Iterator[None]:
 def _copy(database: Database, rows: Sequence[Columns]) -> None:
     """Insert `rows` in their order, or raise `BacklogFull`. The database's clock is read once for all."""
     connection, statement = database.connection, variant_for(rows, "copy_runs")
-    has_keys = statement.endswith("+")
+    added = statement.count("+")
     found, now = database.one("read_backlogs", backlog.params(rows))
     backlog.Backlogs(found).across_moves().require_room(database, rows)
     with connection.cursor() as cursor:
         for first in range(0, len(rows), _COPY_ROWS):
             with connection.wrap_database_errors, cursor.copy(load(statement)) as stream:
                 for start in range(first, min(first + _COPY_ROWS, len(rows)), _CHUNK_ROWS):
-                    stream.write(_copy_lines(rows[start : start + _CHUNK_ROWS], now, has_keys=has_keys))
+                    stream.write(_copy_lines(rows[start : start + _CHUNK_ROWS], now, added))
 
 
-def _copy_lines(rows: Sequence[Columns], now: datetime, *, has_keys: bool) -> str:
-    """Return `rows` in COPY's text format, in the column order of copy_runs.sql.
+def _copy_lines(rows: Sequence[Columns], now: datetime, added: int) -> str:
+    """Return `rows` in COPY's text format, for the variant of copy_runs.sql with `added` more columns.
 
     Only backslashes need escaping: `Preparation` refuses tabs and line ends in names, and JSON escapes them.
     No value is empty, so an empty field stands for NULL.
     """
     stamp = f"{now.isoformat()}Z"
     at_once = f"{stamp}\t{Run.Status.RUNNING}"
-    before_key = "\t" if has_keys else ""
+    before_key, before_end = "\t" * (added > 0), "\t" * (added > 1)
     lines = [
         f"{row.batch_id or ''}\t{'' if row.batch_stage is None else row.batch_stage}\t"
         f"{_start(row, now) if row.run_after or row.delay or row.serial_key else at_once}\t{stamp}\t{stamp}"
         f"\t{row.run_id.hex}\t{row.tenant_id or ''}\t{row.task_path}\t{row.args}\t{row.kwargs}"
         f"\t{row.queue_name}\t{row.backend}\t{row.retry_limit}\t{row.priority}\t{row.tick or ''}"
         f"\t{f'{now + row.expires_in}Z' if row.expires_in else row.expires_at or ''}"
-        f"\t{row.trace_context or ''}{before_key}{row.serial_key or ''}\n"
+        f"\t{row.trace_context or ''}{before_key}{row.serial_key or ''}{before_end}{row.on_end or ''}\n"
         for row in rows
     ]
     return "".join(lines).replace("\\", "\\\\")

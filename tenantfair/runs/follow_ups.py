@@ -1,6 +1,6 @@
 """Gives an absorbed enqueue a run of its own if the key's run started before that enqueue was committed.
 
-`tenantfair_follow_up_on` has the rules.
+The runs of `on_end` tasks are created in the same way. `tenantfair_follow_up_on` has the rules.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from tenantfair.runs.new import Columns
 # A follow-up gets a new id, and the database computes its times.
 _TIMES: Final = ("run_after", "delay", "expires_at", "expires_in")
 _NOT_KEPT: Final = frozenset({"run_id", *_TIMES})
+_JSON_TEXTS: Final = frozenset({"args", "kwargs", "on_end"})
 _BATCH: Final = 200
 
 
@@ -39,7 +40,12 @@ def create_in_batches(database: Database) -> Iterator[int]:
         # As in a test. The keys of its own debounced runs must not look free.
         database.execute("take_keys")
     for shares in turns.rounds(database, "absorbed_ids", _BATCH):
-        yield from _follow_up(database, sorted(pk for share in shares.values() for pk in share))
+        yield from _follow_up(database, [pk for share in sorted(shares.values()) for pk in share])
+
+
+def count_ends(database: Database, scope_key: str) -> int:
+    """Return how many ends of a tenant's runs have yet to become runs of their `on_end` tasks."""
+    return int(database.value("count_ends", {"scope_key": scope_key}))
 
 
 def _follow_up(database: Database, ids: list[int]) -> Iterator[int]:
@@ -61,5 +67,10 @@ def _follow_up(database: Database, ids: list[int]) -> Iterator[int]:
 
 
 def _as_json(row: Columns) -> str:
-    columns = {name: value for name, value in row._asdict().items() if name not in _NOT_KEPT}
-    return json.dumps(columns | {"args": json.loads(row.args), "kwargs": json.loads(row.kwargs)}, default=str)
+    columns = {
+        name: json.loads(value) if name in _JSON_TEXTS else value
+        for name, value in row._asdict().items()
+        # A data migration may enqueue before a column exists.
+        if name not in _NOT_KEPT and value is not None
+    }
+    return json.dumps(columns, default=str)

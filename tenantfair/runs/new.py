@@ -132,6 +132,8 @@ class Columns(NamedTuple):
     # The unique key again, if the run is debounced.
     debounce_key: str | None = None
     serial_key: str | None = None
+    # JSON text, which `tenantfair_run_ended` reads.
+    on_end: str | None = None
     # Only COPY writes these two.
     batch_id: UUID | None = None
     batch_stage: int | None = None
@@ -144,6 +146,8 @@ class Columns(NamedTuple):
 
 def variant_for(rows: Sequence[Columns], statement: str) -> str:
     """Return the name of the variant of an insert that has the columns which `rows` need."""
+    if any(row.on_end for row in rows):
+        return f"{statement}++"
     return f"{statement}+" if any(row.serial_key for row in rows) else statement
 
 
@@ -166,6 +170,7 @@ class _TaskDefaults(NamedTuple):
     priority: int
     inherited: RunDefaults
     options: TaskOptions | None
+    on_end: str | None
 
 
 class Preparation:
@@ -182,7 +187,7 @@ class Preparation:
     def columns(self, new: NewRun, tick: datetime | None = None) -> Columns:
         """Return the row for `new`. Raises `InvalidRun`, `InvalidTenant` or `InvalidPayload`."""
         defaults = self._tasks.get(id(new.task)) or self._defaults(new.task)
-        task, path, queue, backend, limit, priority, _, options = defaults
+        task, path, queue, backend, limit, priority, _, options, on_end = defaults
         after = task.run_after if new.run_after is None else new.run_after
         if new.queue_name is not None:
             queue = _queue(task, new.queue_name)
@@ -230,6 +235,7 @@ class Preparation:
             *_expiry(expires, due),
             key if is_debounced else None,
             serial_key,
+            on_end,
         )
 
     def database(self, new: NewRun, columns: Columns, using: str | None) -> Database:
@@ -266,6 +272,7 @@ class Preparation:
             task_priority(task),
             inherited,
             None if options == NO_OPTIONS else options,
+            None if options.on_end is None else _on_end(options.on_end),
         )
         self._tasks[id(task)] = defaults
         return defaults
@@ -317,6 +324,14 @@ class Preparation:
         return encoded
 
 
+def _on_end(task: AnyTask) -> str:
+    """Return what a run stores of its `on_end` task."""
+    # A preparation of its own, because that task's backend has no say in the database.
+    own = Preparation()._defaults(task)
+    columns = {"task_path": own.path, "queue_name": own.queue, "backend": own.backend}
+    return json.dumps(columns | {"retry_limit": own.retry_limit, "priority": own.priority})
+
+
 def _require_findable(task: AnyTask) -> None:
     """Raise `InvalidRun` unless a worker will find a Task object under the path that the run stores."""
     if frameworks.owner(task.module_path) is not None:
@@ -339,6 +354,8 @@ def _check_arguments(new: NewRun) -> None:
     task = new.task
     try:
         _require_fit(task.func, task.takes_context + len(new.args), new.kwargs, "the task")
+        if (on_end := options_of(task).on_end) is not None:
+            _require_fit(on_end.func, on_end.takes_context + len(new.args), new.kwargs, "its on_end task")
     except InvalidRun as error:
         if getattr(task, "checks_arguments", False) or options_of(task) != NO_OPTIONS:
             raise

@@ -19,7 +19,7 @@ from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases, placement, policy
 from tenantfair.core import values
-from tenantfair.db import Database, deleting, plans
+from tenantfair.db import Database, deleting, migrating, plans
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized, TenantMoved, WaitRefused
 from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
@@ -37,6 +37,7 @@ _POLL_SECONDS: Final = 0.25
 _LIMITS: Final = [option.column for option in (CAP, *CONFIGURABLE)]
 _RECORDED: Final = ("cancelled", "deleted", "periodic_tasks", "removed")
 _COUNTS: Final = ("cancelled", "deleted", "periodic_tasks", "running", "protected")
+_CANCEL_WITHOUT_ON_END: Final = replace(CANCEL, columns={**CANCEL.columns, "on_end": None})
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -309,8 +310,9 @@ class _Removal:
 
     def _cancel(self, limit: int | None) -> None:
         earlier = self.result.cancelled
+        has_ends = not migrating.lacks_column(self.database.alias, Run._meta.db_table, "on_end")
         bulk.change_all(
-            CANCEL,
+            _CANCEL_WITHOUT_ON_END if has_ends else CANCEL,
             self.idle,
             limit=limit,
             record=lambda done, _: self._record(replace(self.result, cancelled=earlier + done.changed)),

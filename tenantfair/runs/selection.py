@@ -22,6 +22,7 @@ from tenantfair.models import Run
 from tenantfair.quantities import shown
 from tenantfair.runs.new import stored_key
 from tenantfair.runs.states import (
+    CANCEL,
     GROUPS,
     WORD_EXPRESSION,
     State,
@@ -91,6 +92,7 @@ def select(
         condition &= Q(scope_key=scope_key)
     if task is not None:
         filters["task"] = _task_path(task)
+    condition &= not_spared(transition, names_task=task is not None)
     if state is not None:
         filters["state"] = _states(transition, state)
         # A retry reaches retrying runs only if it names them.
@@ -114,6 +116,11 @@ def select(
     if scope_key is None and before is None and not filters:
         raise InvalidRun(f"to {transition.name} runs, give a filter: tenant, task, state, queue or before")
     return Selection(transition, condition, scope_key, filters, before)
+
+
+def not_spared(transition: Transition, *, names_task: bool) -> Q:
+    """Return the filter that keeps a bulk cancel from the runs of `on_end` tasks, unless it names a task."""
+    return Q(ended__isnull=True) if transition.name == CANCEL.name and not names_task else Q()
 
 
 def scope_key_of(tenant_id: object) -> str:

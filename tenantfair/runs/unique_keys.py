@@ -6,9 +6,9 @@ A debounced run is inserted without its key, which it takes at the commit (decis
 from __future__ import annotations
 
 import logging
-from functools import cache
 from collections.abc import Sequence
 from datetime import datetime, timedelta
+from functools import cache
 from typing import Final, NamedTuple
 from uuid import UUID
 

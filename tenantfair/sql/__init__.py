@@ -2,7 +2,7 @@
 
 Migrations load `history/`, and nothing else does. In the other folders, `tenantfair_NAME.sql` defines today's
 function of that name, and any other file is a statement that Python runs. In a statement, `{{ name }}` stands
-for another file, and only the variant `NAME+` has the parts in `{+ +}`.
+for another file. The variant `NAME+` adds the parts in `{+ +}`, and `NAME++` also those in `{++ ++}`.
 This module imports nothing of the package, because migrations depend on it.
 """
 
@@ -36,11 +36,12 @@ _TEXTS = {
 @cache
 def load(name: str) -> str:
     """Return the text of `name`.sql, from whichever folder has it."""
-    file, plus, _ = name.partition("+")
+    file = name.rstrip("+")
+    plus = name.removeprefix(file)
     if file not in _TEXTS:
         raise FileNotFoundError(f"tenantfair has no SQL file {file}.sql")
     text = re.sub(r"\{\{ (\w+) \}\}", lambda part: statement(part[1] + plus), _TEXTS[file])
-    return re.sub(r"\{\+(.*?)\+\}", r"\1" if plus else "", text)
+    return re.sub(r"\{(\++)(.*?)\1\}", lambda part: part[2] if part[1] in plus else "", text)
 
 
 @cache
@@ -62,7 +63,7 @@ def is_packaged(text: str) -> bool:
 
 @cache
 def _statements() -> frozenset[str]:
-    return frozenset(statement(name + plus) for name in _TEXTS for plus in ("", "+"))
+    return frozenset(statement(name + plus) for name in _TEXTS for plus in ("", "+", "++"))
 
 
 def install(name: str) -> str:

@@ -390,7 +390,10 @@ def test_passing_a_key_on_reads_no_more_behind_a_long_line():
 
 
 def cancel_in_the_admins_pages():
-    browser, url = person("view_run", "cancel_run"), reverse("admin:tenantfair_run_cancel_matching") + "?scope=acme"
+    browser, url = (
+        person("view_run", "cancel_run"),
+        reverse("admin:tenantfair_run_cancel_matching") + "?scope=acme",
+    )
     page = browser.get(url)
     while page.status_code == 200:
         page = browser.post(url, page.context["fields"])

@@ -9,8 +9,6 @@ from uuid import UUID, uuid4
 
 import pytest
 from django.core.management import call_command
-from tenantfair.models import AuditEntry
-from tenantfair.testing import drain
 from django.db import OperationalError, connection, transaction
 from django.utils import timezone
 
@@ -19,7 +17,7 @@ from tenantfair.backend import for_tenant, task_options
 from tenantfair.compat import InvalidTask, signals, task
 from tenantfair.db.sqlstates import sqlstate
 from tenantfair.exceptions import InvalidRun, RunBusy, RunExists, UniqueKeyBusy, UniqueKeyTaken
-from tenantfair.models import Run
+from tenantfair.models import AuditEntry, Run
 from tenantfair.runs import NewRun, unique_keys
 from tenantfair.testing import drain
 from tests.support.db.rows import result, sessions

@@ -9,8 +9,10 @@ CREATE TABLE tenantfair_absorbed (
     task_path text NOT NULL,
     run jsonb NOT NULL,
     keyless_run bigint,
+    serial_key text COLLATE "C",
     CONSTRAINT tenantfair_absorbed_pkey PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
+CREATE INDEX tenantfair_absorbed_ends ON tenantfair_absorbed USING btree (scope_key, serial_key, id) WHERE (serial_key IS NOT NULL);
 CREATE UNIQUE INDEX tenantfair_absorbed_key ON tenantfair_absorbed USING btree (scope_key, unique_key, task_path, xid);
 CREATE CONSTRAINT TRIGGER tenantfair_debounce AFTER INSERT OR UPDATE ON tenantfair_absorbed DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN ((new.keyless_run IS NOT NULL)) EXECUTE FUNCTION tenantfair_debounce();
 COMMENT ON TABLE tenantfair_absorbed IS 'enqueues with a taken unique key that no start has seen yet';
@@ -394,6 +396,8 @@ CREATE TABLE tenantfair_run (
     key_held_since timestamp with time zone,
     wait_until timestamp with time zone,
     last_progress jsonb,
+    on_end jsonb,
+    ended jsonb,
     CONSTRAINT tenantfair_run_shape CHECK (tenantfair_run_shape(tenant_id, status, wake_at, claim_token, claimed_at, tenant_admitted_at, poisoned_at, poison_reason, finished_at, claim_attempts, claim_abandons, failures, checkpoint_seq, retry_limit)),
     CONSTRAINT tenantfair_run_pkey PRIMARY KEY (id) WITH (fillfactor=50),
     CONSTRAINT tenantfair_run_run_id_key UNIQUE (run_id) WITH (fillfactor=50)
@@ -427,6 +431,7 @@ CREATE INDEX tenantfair_run_waiting ON tenantfair_run USING btree (scope_key, id
 CREATE TRIGGER tenantfair_keyed_run_changed AFTER DELETE OR UPDATE OF claim_token, moving_to ON tenantfair_run FOR EACH ROW WHEN (((old.unique_key IS NOT NULL) AND (old.finished_at IS NULL) AND (old.moving_to IS NULL))) EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_run_changed AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.claim_token IS NULL) AND (new.finished_at IS NULL)) OR (new.claimed_at < old.claimed_at))) EXECUTE FUNCTION tenantfair_run_changed();
 CREATE TRIGGER tenantfair_run_deleted AFTER DELETE ON tenantfair_run REFERENCING OLD TABLE AS old_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_deleted();
+CREATE TRIGGER tenantfair_run_ended AFTER UPDATE OF finished_at, poisoned_at ON tenantfair_run FOR EACH ROW WHEN ((new.on_end IS NOT NULL)) EXECUTE FUNCTION tenantfair_run_ended();
 CREATE TRIGGER tenantfair_run_inserted AFTER INSERT ON tenantfair_run REFERENCING NEW TABLE AS new_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_inserted();
 CREATE TRIGGER tenantfair_run_truncate_guard AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_truncate_guard();
 CREATE TRIGGER tenantfair_run_truncated AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_forget_absorbed();
@@ -1596,6 +1601,12 @@ CREATE FUNCTION tenantfair_rate_is_well_formed(p_rate text, p_micros bigint, p_b
     LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_recorded_ends(p_scope text)
+    RETURNS bigint
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY DEFINER
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_refresh(p_parent text,
         p_scopes text[],
         p_policy tenantfair_policy,
@@ -1673,6 +1684,13 @@ CREATE FUNCTION tenantfair_run_changed()
 CREATE FUNCTION tenantfair_run_deleted()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_run_ended()
+    RETURNS trigger
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_seqscan=off
     SET search_path=<schema>, pg_temp;
 
 

@@ -3,7 +3,6 @@
 from datetime import timedelta
 
 import pytest
-from tests.support.worker_parts import run_until_idle
 from django.db import connections, transaction
 from django.utils import timezone
 
@@ -11,6 +10,7 @@ from tenantfair.db import internals
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
 from tenantfair.worker import Worker, preflight
+from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -46,9 +46,9 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import BatchClosed, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Batch, Run
 from tenantfair.models.runs import FAILED_AT
-from tenantfair.runs import manage, states
-from tenantfair.runs import serial_keys
+from tenantfair.runs import manage, serial_keys, states
 from tenantfair.runs.bulk import PartialResult, all_locked, cancel_batches, change_all
+from tenantfair.runs.selection import not_spared
 from tenantfair.runs.states import database_now
 
 # How many runs one request changes at most, so that it ends within a proxy's timeout.
@@ -387,6 +387,7 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
 
     filters = filters.searching(visible, in_payload=page.has_payload_permission(request))
     matching = _confirmed_runs(visible, filters, progress.asked_at)
+    matching = matching.filter(not_spared(action.transition, names_task=bool(filters.task)))
     list_url = page.url("changelist", query=_query(request))
     batch_ids = _whole_batches(matching, filters) if action is CANCEL else []
     if request.method == "POST":

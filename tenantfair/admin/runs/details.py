@@ -43,7 +43,10 @@ PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
 _SECTIONS: Final = (
     (
         None,
-        ("task", "tenant_link", "args_shown", "kwargs_shown", "standing", "progress", "result_shown"),
+        (
+            *("task", "tenant_link", "args_shown", "kwargs_shown", "standing", "progress", "result_shown"),
+            *("ended_shown", "on_end_shown"),
+        ),
     ),
     (gettext_lazy("Attempts"), ("attempts", "poison_reason")),
     (
@@ -78,7 +81,9 @@ def load_details(run: Run, links: Links, *, with_payload: bool) -> None:
     # Another framework can decode only whole values.
     framework = frameworks.owner(run.task_path) if with_payload else None
     encoded = ("args", "kwargs", "result") if framework else ()
-    details: Any = row.values("errors", "worker_ids", *encoded, **excerpts, **progress).first()
+    details: Any = row.values(
+        "errors", "worker_ids", "on_end", "ended", *encoded, **excerpts, **progress
+    ).first()
     if details is None:
         raise Http404
     if details.get("report") and not with_payload:
@@ -147,6 +152,12 @@ def _payload(field: str) -> Callable[[Any, Run], str]:
     return display
 
 
+def _run_link(run: Run, other: str) -> SafeString:
+    """Return the id of another run, with a link unless it is pruned, has moved or is yet to be created."""
+    pk = Run.objects.using(run._state.db).filter(run_id=other).values_list("pk", flat=True).first()
+    return link(code(other), vars(run)["links"].page(Run, "change", pk) if pk else "")
+
+
 class RunDetailsMixin:
     """The read-only fields of a run's page."""
 
@@ -211,6 +222,17 @@ class RunDetailsMixin:
         stage = _("after its failure") if obj.batch_stage is None else _("stage %d") % obj.batch_stage
         url = vars(obj)["links"].page(Batch, "change", str(obj.batch_id))
         return with_detail(link(code(obj.batch_id), url), stage)
+
+    @admin.display(description=gettext_lazy("follows the end of"))
+    def ended_shown(self, obj: Run) -> SafeString:
+        ended = vars(obj)["ended"]
+        return format_html("{} {}", _run_link(obj, ended["run_id"]), code(ended["state"]))
+
+    @admin.display(description=gettext_lazy("on its end"))
+    def on_end_shown(self, obj: Run) -> SafeString:
+        on_end = vars(obj)["on_end"]
+        last = _run_link(obj, on_end["run_id"]) if "run_id" in on_end else ""
+        return format_html("{} {}", code(on_end["task_path"]), last)
 
     @admin.display(description=gettext_lazy("serial key"))
     def serial_key_shown(self, obj: Run) -> SafeString:

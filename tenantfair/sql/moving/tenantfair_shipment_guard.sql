@@ -1,6 +1,6 @@
 -- Keeps a process of an earlier version from moving runs without the columns that it does not know. Their batch would
--- never end, or they would wait for their serial key for ever. moving/transfer.py writes the shipments of such runs in
--- forms that those versions cannot deliver either.
+-- never end, or they would wait for their serial key for ever, or their ends would be lost. moving/transfer.py writes
+-- the shipments of such runs in forms that those versions cannot deliver either.
 CREATE OR REPLACE FUNCTION tenantfair_shipment_guard()
     RETURNS trigger
     LANGUAGE plpgsql
@@ -19,6 +19,16 @@ BEGIN
             WHERE id = ANY (ARRAY (SELECT jsonb_array_elements_text(NEW.move_state #> '{batch,runs}')::bigint))
         ) THEN
             RAISE EXCEPTION 'this version cannot move the runs of a batch or of a serial key; they wait for a later one'
+                USING ERRCODE = 'integrity_constraint_violation';
+        END IF;
+    END IF;
+    IF NEW.move_state -> 'batch' IS DISTINCT FROM OLD.move_state -> 'batch' AND NOT NEW.move_state -> 'batch' ? 'has_on_end' THEN
+        PERFORM FROM tenantfair_run
+        WHERE num_nonnulls(on_end, ended) > 0 AND id = ANY (ARRAY (
+            SELECT jsonb_array_elements_text(coalesce(NEW.move_state #> '{batch,runs}', NEW.move_state #> '{batch,members}'))::bigint
+        ));
+        IF FOUND THEN
+            RAISE EXCEPTION 'this version cannot move runs with on_end; they wait for a later one'
                 USING ERRCODE = 'integrity_constraint_violation';
         END IF;
     END IF;

@@ -1,6 +1,6 @@
 -- Goes through the absorbed enqueues p_ids. One whose key is free becomes a run, and one whose key's run is still to
 -- start is deleted. Of those that wait for a run under way, one stays. Returns how many of the ids it has passed, and
--- the number of new runs.
+-- the number of new runs. A recorded end (tenantfair_run_ended) is such an enqueue whose key is always free.
 --
 -- A call inserts runs of one tenant only, so that a locked count fails no other tenant's commit.
 CREATE OR REPLACE FUNCTION tenantfair_follow_up_on(p_ids bigint[], OUT passed integer, OUT created integer)
@@ -18,7 +18,7 @@ DECLARE
     v_scope   text;
     v_run     jsonb;
     v_columns text;
-    v_count   integer;
+    v_id      bigint;
 BEGIN
     IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT, INSERT, UPDATE'::text) THEN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
@@ -26,7 +26,7 @@ BEGIN
     passed := cardinality(p_ids);
     created := 0;
     FOR v_next IN
-        SELECT given.place, absorbed.id, absorbed.scope_key, found.*
+        SELECT given.place, absorbed.id, absorbed.scope_key, absorbed.serial_key, found.*
         FROM unnest(p_ids) WITH ORDINALITY AS given (id, place)
         CROSS JOIN LATERAL (SELECT * FROM tenantfair_absorbed WHERE id = given.id LIMIT 1) AS absorbed
         LEFT JOIN LATERAL (
@@ -48,6 +48,11 @@ BEGIN
             RETURN;
         END IF;
         CONTINUE WHEN v_next.will_be_seen IS FALSE AND NOT tenantfair_is_covered(v_next.id);
+        -- Another worker may have the earlier end of this key, and may commit later or not at all.
+        CONTINUE WHEN v_next.id > (
+            SELECT id FROM tenantfair_absorbed WHERE scope_key = v_next.scope_key AND serial_key >= v_next.serial_key
+            ORDER BY serial_key, id LIMIT 1
+        );
         BEGIN
             SELECT run INTO v_run FROM tenantfair_absorbed WHERE id = v_next.id FOR UPDATE SKIP LOCKED;
             CONTINUE WHEN NOT FOUND;
@@ -55,10 +60,14 @@ BEGIN
                 -- Built from the enqueue's own columns, so that a new column needs no new version of this function.
                 SELECT string_agg(quote_ident(name), ', ') INTO v_columns FROM jsonb_object_keys(v_run) AS name;
                 EXECUTE 'INSERT INTO tenantfair_run (' || v_columns || ') SELECT ' || v_columns
-                    || ' FROM pg_catalog.jsonb_populate_record(NULL::tenantfair_run, $1) ON CONFLICT DO NOTHING'
-                USING v_run;
-                GET DIAGNOSTICS v_count = ROW_COUNT;
-                CONTINUE WHEN v_count = 0;
+                    || ' FROM pg_catalog.jsonb_populate_record(NULL::tenantfair_run, $1) ON CONFLICT DO NOTHING RETURNING id'
+                INTO v_id USING v_run;
+                CONTINUE WHEN v_id IS NULL;
+                IF v_next.serial_key IS NOT NULL THEN
+                    PERFORM tenantfair_keep_order(
+                        v_next.scope_key, v_next.serial_key, (v_run ->> 'enqueued_at')::timestamptz, ARRAY[v_id]
+                    );
+                END IF;
                 created := created + 1;
                 v_scope := v_next.scope_key;
             ELSIF v_next.will_be_seen AND v_next.expires_at < coalesce(v_run ->> 'expires_at', 'infinity')::timestamptz

@@ -6,20 +6,20 @@ import asyncio
 import math
 import subprocess
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
-import time
-from tenantfair.execution.leftovers import attempts as ending
-from tests.execution.leftovers.rig import wait
 
 import pytest
 
 from tenantfair import runs
 from tenantfair.backend import task_options
 from tenantfair.compat import task
+from tenantfair.execution.leftovers import attempts as ending
 from tenantfair.worker import Worker
 from tenantfair.worker.services import timeouts
 from tenantfair.worker.system.watchdog_process import exists
+from tests.execution.leftovers.rig import wait
 from tests.support.worker_parts import running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)

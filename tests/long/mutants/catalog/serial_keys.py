@@ -53,8 +53,32 @@ MUTANTS = (
         SqlFunction("tenantfair_pass_keys", "CONTINUE WHEN v_is_moving;", ""),
         "moving/test_serial_keys.py::test_a_run_that_reaches_the_target_first_still_comes_last",
     ),
-    Mutant("serial-hold", "A move's source gives no key to a run that came after the hold.", SqlFunction("tenantfair_pass_keys", "v_enqueued_at >= v_held_at", "false"), "moving/test_serial_keys.py::test_processes_that_switch_one_by_one_keep_the_order"),
-    Mutant("serial-interrupted", "An interrupted attempt keeps its key.", SqlFunction("tenantfair_serial_run_changed", "OR NEW.finished_at IS NULL OR", "OR"), f"{KEYS}test_an_interrupted_attempt_keeps_its_key_until_it_has_stopped"),
-    Mutant("serial-clock", "A new run is never older than its key's last one.", SqlFunction("tenantfair_keep_order", "c_last > p_enqueued_at", "false"), f"{KEYS}test_a_clock_that_is_set_back_does_not_reorder_a_key"),
-    Mutant("serial-moved-times", "A moved run keeps its time.", SqlFunction("tenantfair_run_inserted", "min(enqueued_at) >= least(transaction_timestamp(), statement_timestamp())", "true"), "moving/test_serial_keys.py::test_processes_that_switch_one_by_one_keep_the_order"),
+    Mutant(
+        "serial-hold",
+        "A move's source gives no key to a run that came after the hold.",
+        SqlFunction("tenantfair_pass_keys", "v_enqueued_at >= v_held_at", "false"),
+        "moving/test_serial_keys.py::test_processes_that_switch_one_by_one_keep_the_order",
+    ),
+    Mutant(
+        "serial-interrupted",
+        "An interrupted attempt keeps its key.",
+        SqlFunction("tenantfair_serial_run_changed", "OR NEW.finished_at IS NULL OR", "OR"),
+        f"{KEYS}test_an_interrupted_attempt_keeps_its_key_until_it_has_stopped",
+    ),
+    Mutant(
+        "serial-clock",
+        "A new run is never older than its key's last one.",
+        SqlFunction("tenantfair_keep_order", "c_last > p_enqueued_at", "false"),
+        f"{KEYS}test_a_clock_that_is_set_back_does_not_reorder_a_key",
+    ),
+    Mutant(
+        "serial-moved-times",
+        "A moved run keeps its time.",
+        SqlFunction(
+            "tenantfair_run_inserted",
+            "min(enqueued_at) >= least(transaction_timestamp(), statement_timestamp())",
+            "true",
+        ),
+        "moving/test_serial_keys.py::test_processes_that_switch_one_by_one_keep_the_order",
+    ),
 )

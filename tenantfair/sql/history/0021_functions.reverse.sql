@@ -7,22 +7,175 @@ CREATE OR REPLACE FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigin
     SET plan_cache_mode = force_generic_plan
     SET enable_seqscan = off
     SET enable_bitmapscan = off
+    -- An open transaction may have taken a key that looks free. The enqueue then stays for a later call.
     SET lock_timeout = '1ms'
 AS $tenantfair_follow_up$
 DECLARE
-    c_ids CONSTANT bigint[] := ARRAY (SELECT id FROM tenantfair_absorbed WHERE id > p_after ORDER BY id LIMIT 200);
+    v_next    record;
+    v_scope   text;
+    v_run     jsonb;
+    v_columns text;
+    v_count   integer;
 BEGIN
-    SELECT c_ids[done.passed], done.created INTO passed, created FROM tenantfair_follow_up_on(c_ids) AS done;
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT, INSERT, UPDATE'::text) THEN
+        RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    created := 0;
+    FOR v_next IN
+        SELECT absorbed.id, absorbed.scope_key, found.*
+        FROM tenantfair_absorbed AS absorbed
+        LEFT JOIN LATERAL (
+            SELECT
+                holder.id AS holder,
+                tenantfair_starts_afresh(holder.wake_at, holder.state) AND holder.moving_to IS NULL AS will_be_seen,
+                CASE WHEN (holder.started_at < holder.expires_at) IS NOT TRUE THEN holder.expires_at END AS expires_at
+            FROM tenantfair_run AS holder
+            WHERE holder.unique_key = absorbed.unique_key
+                AND holder.scope_key = absorbed.scope_key
+                AND holder.task_path = absorbed.task_path
+                AND holder.finished_at IS NULL
+            LIMIT 1
+        ) AS found ON true
+        WHERE absorbed.id > p_after
+        ORDER BY absorbed.id
+        LIMIT 200
+    LOOP
+        EXIT WHEN v_next.will_be_seen IS NULL AND v_next.scope_key <> v_scope;
+        passed := v_next.id;
+        CONTINUE WHEN v_next.will_be_seen IS FALSE AND NOT tenantfair_is_covered(v_next.id);
+        BEGIN
+            SELECT run INTO v_run FROM tenantfair_absorbed WHERE id = v_next.id FOR UPDATE SKIP LOCKED;
+            CONTINUE WHEN NOT FOUND;
+            IF v_next.will_be_seen IS NULL THEN
+                -- Built from the enqueue's own columns, so that a new column needs no new version of this function.
+                SELECT string_agg(quote_ident(name), ', ') INTO v_columns FROM jsonb_object_keys(v_run) AS name;
+                EXECUTE 'INSERT INTO tenantfair_run (' || v_columns || ') SELECT ' || v_columns
+                    || ' FROM pg_catalog.jsonb_populate_record(NULL::tenantfair_run, $1) ON CONFLICT DO NOTHING'
+                USING v_run;
+                GET DIAGNOSTICS v_count = ROW_COUNT;
+                CONTINUE WHEN v_count = 0;
+                created := created + 1;
+                v_scope := v_next.scope_key;
+            ELSIF v_next.will_be_seen AND v_next.expires_at < coalesce(v_run ->> 'expires_at', 'infinity')::timestamptz
+                AND NOT tenantfair_is_covered(v_next.id)
+            THEN
+                CONTINUE WHEN NOT tenantfair_put_off_expiry(v_next.holder, (v_run ->> 'expires_at')::timestamptz);
+            END IF;
+            DELETE FROM tenantfair_absorbed WHERE id = v_next.id;
+        EXCEPTION
+            WHEN lock_not_available THEN NULL;
+            -- The project's constraints or triggers refuse this run. Those behind it must still get theirs.
+            WHEN integrity_constraint_violation OR data_exception OR raise_exception THEN
+                RAISE WARNING 'row % of tenantfair_absorbed cannot become a run: SQLSTATE %', v_next.id, SQLSTATE;
+        END;
+    END LOOP;
 END
 $tenantfair_follow_up$;
+
+CREATE OR REPLACE FUNCTION tenantfair_insert_stage(
+    p_batch tenantfair_batch, p_stage integer, p_runs jsonb, OUT inserted integer, OUT refusal text
+)
+    LANGUAGE plpgsql
+    SET search_path FROM CURRENT
+AS $tenantfair_insert_stage$
+DECLARE
+    c_now      CONSTANT timestamptz := clock_timestamp();
+    c_due_at   CONSTANT timestamptz := tenantfair_stage_due_at(p_batch, p_runs, c_now);
+    -- The project's deferred constraints, which would otherwise fail the commit.
+    c_deferred CONSTANT text := (
+        SELECT string_agg(connamespace::regnamespace::text || '.'::text || quote_ident(conname::text), ', '::text)
+        FROM pg_constraint
+        WHERE conrelid = 'tenantfair_run'::regclass::oid AND condeferred
+    );
+BEGIN
+    -- A run whose id has been taken since the enqueue gets another. The second try is for an id that the first could
+    -- not see yet.
+    FOR v_try IN 1..2 LOOP
+        BEGIN
+            INSERT INTO tenantfair_run (
+                run_id, wake_at, expires_at, enqueued_at, updated_at, tenant_id, batch_id, batch_stage,
+                task_path, args, kwargs, queue_name, backend, retry_limit, priority, trace_context
+            )
+            SELECT
+                CASE
+                    WHEN v_try = 1 AND given.run_id IS NOT NULL
+                        AND (SELECT true FROM tenantfair_run AS used WHERE used.run_id = given.run_id) IS NULL
+                    THEN given.run_id
+                    ELSE tenantfair_new_run_id()
+                END,
+                -- Durations are stored in seconds, so the session's time zone does not matter.
+                coalesce(given.run_after, c_now + nullif(given.delay, interval '0'), c_due_at),
+                coalesce(given.expires_at, c_now + given.expires_in),
+                c_now, c_now, nullif(p_batch.scope_key, ''), p_batch.batch_id, p_stage,
+                given.task_path, given.args::jsonb, given.kwargs::jsonb, given.queue_name, given.backend,
+                given.retry_limit, given.priority, given.trace_context
+            FROM jsonb_array_elements(p_runs) WITH ORDINALITY AS element (run, place)
+            CROSS JOIN jsonb_to_record(element.run) AS given (
+                run_id uuid, run_after timestamptz, delay interval, expires_at timestamptz, expires_in interval,
+                task_path text, args text, kwargs text, queue_name text, backend text,
+                retry_limit smallint, priority smallint, trace_context text
+            )
+            ORDER BY element.place;
+            GET DIAGNOSTICS inserted = ROW_COUNT;
+            IF c_deferred IS NOT NULL THEN
+                EXECUTE 'SET CONSTRAINTS ' || c_deferred || ' IMMEDIATE';
+                EXECUTE 'SET CONSTRAINTS ' || c_deferred || ' DEFERRED';
+            END IF;
+            refusal := NULL;
+            EXIT;
+        EXCEPTION
+            -- These say nothing about the runs. The whole transaction is tried again.
+            WHEN transaction_rollback OR lock_not_available OR insufficient_resources OR system_error THEN
+                RAISE;
+            WHEN OTHERS THEN
+                inserted := 0;
+                refusal := SQLSTATE;
+        END;
+        EXIT WHEN refusal <> '23505';
+    END LOOP;
+
+    IF refusal IS NOT NULL THEN
+        RAISE WARNING 'the runs that follow in batch % cannot be inserted: SQLSTATE %', p_batch.batch_id, refusal;
+    -- A full queue fails a commit that notifies, and such a transaction cannot be prepared.
+    ELSIF inserted > 0 AND p_batch.notifies AND pg_notification_queue_usage() < 0.5::float8
+        AND (current_query() ~* 'PREPARE\s+TRANSACTION'::text) IS NOT TRUE
+    THEN
+        PERFORM pg_notify('tenantfair_' || 'tenantfair_run'::regclass::oid::text, ''::text);
+    END IF;
+END
+$tenantfair_insert_stage$;
 
 CREATE OR REPLACE FUNCTION tenantfair_next_nudged(p_after bigint, p_until bigint, p_queues text[], p_eras bigint[])
     RETURNS bigint
     LANGUAGE plpgsql
     STABLE
 AS $tenantfair_next_nudged$
+DECLARE
+    v_era   bigint;
+    v_queue text;
+    v_found bigint;
+    v_next  bigint;
 BEGIN
-    RETURN (SELECT * FROM tenantfair_nudged(p_after, p_until, p_queues, p_eras) LIMIT 1);
+    FOREACH v_era IN ARRAY p_eras LOOP
+        FOREACH v_queue IN ARRAY ''::text || p_queues LOOP
+            IF p_queues IS NULL THEN
+                SELECT ring_position INTO v_found FROM tenantfair_nudge
+                WHERE era = v_era AND num_nulls(era) = 0 AND ring_position > p_after AND ring_position <= p_until
+                ORDER BY ring_position LIMIT 1;
+            ELSE
+                SELECT ring_position INTO v_found FROM tenantfair_nudge
+                WHERE era = v_era AND queue_name = v_queue AND ring_position > p_after AND ring_position <= p_until
+                ORDER BY ring_position LIMIT 1;
+            END IF;
+            IF v_found = p_after + 1 THEN
+                RETURN v_found;
+            ELSIF FOUND THEN
+                v_next := v_found;
+                p_until := v_found - 1;
+            END IF;
+        END LOOP;
+    END LOOP;
+    RETURN v_next;
 END
 $tenantfair_next_nudged$;
 
@@ -39,17 +192,11 @@ DECLARE
     v_key   text;
     v_first bigint;
     v_holds boolean;
-    v_is_moving   boolean;
-    v_held_at     timestamptz;
-    v_enqueued_at timestamptz;
 BEGIN
     FOR v_scope, v_key IN SELECT DISTINCT scope_key, serial_key FROM pg_catalog.unnest(p_notes) LOOP
         -- Earlier runs of a moving tenant may be on the other database. The end of the hold notes all its keys.
-        SELECT
-            coalesce(moved_to, moving_from) IS NOT NULL,
-            CASE WHEN move_state ? 'held_on'::text THEN (move_state ->> 'held_at'::text)::timestamptz END
-        INTO v_is_moving, v_held_at FROM tenantfair_partition WHERE scope_key = v_scope;
-        CONTINUE WHEN v_is_moving;
+        PERFORM FROM tenantfair_partition WHERE scope_key = v_scope AND coalesce(moved_to, moving_from) IS NOT NULL;
+        CONTINUE WHEN FOUND;
         v_left := v_left - 1;
         IF v_key = ''::text THEN
             INSERT INTO tenantfair_handover (scope_key, serial_key)
@@ -61,7 +208,7 @@ BEGIN
             CONTINUE;
         END IF;
 
-        SELECT id, key_held_since IS NOT NULL, enqueued_at INTO v_first, v_holds, v_enqueued_at FROM tenantfair_run
+        SELECT id, key_held_since IS NOT NULL INTO v_first, v_holds FROM tenantfair_run
         WHERE scope_key = v_scope AND serial_key = v_key AND finished_at IS NULL
         ORDER BY key_held_since, enqueued_at, id LIMIT 1;
         CONTINUE WHEN NOT FOUND;
@@ -77,9 +224,6 @@ BEGIN
             END LOOP;
             CONTINUE;
         END IF;
-
-        -- Since the tenant was held on a move's target, some processes may have enqueued there.
-        CONTINUE WHEN v_enqueued_at >= v_held_at;
 
         -- A wait for the run could deadlock with cancel(), which locks the run before the count.
         UPDATE tenantfair_run
@@ -116,10 +260,9 @@ DECLARE
 BEGIN
     IF c_in_lap < p_limit THEN
         v_next_end := tenantfair_lap_end();
-        -- With nothing left in this lap, the next one reaches the tenants beyond its end, if there are any.
+        -- With nothing left in this lap, the next one reaches the tenants beyond its end.
         v_visits := v_visits || tenantfair_scan(
-            0, CASE WHEN c_in_lap = 0 AND v_next_end <> p_cursor.lap_end THEN v_next_end ELSE c_after END,
-            p_limit - c_in_lap, false, p_share, p_request
+            0, CASE c_in_lap WHEN 0 THEN v_next_end ELSE c_after END, p_limit - c_in_lap, false, p_share, p_request
         );
         v_is_whole := cardinality(v_visits) < p_limit AND (c_in_lap = 0 OR v_next_end - 32 <= p_cursor.lap_end);
         IF v_is_whole AND p_share = 'starts' AND p_cursor.turn_used = 0 AND v_visits <> '{}' THEN
@@ -144,7 +287,14 @@ CREATE OR REPLACE FUNCTION tenantfair_ring(p_after bigint, p_until bigint, p_que
     LANGUAGE sql
     STABLE
 AS $tenantfair_ring$
-    SELECT * FROM tenantfair_nudged(p_after, p_until, p_queues, tenantfair_eras())
+    WITH RECURSIVE walk (ring_position, eras) AS (
+        SELECT p_after, tenantfair_eras()
+        UNION ALL
+        SELECT tenantfair_next_nudged(walk.ring_position, p_until, p_queues, walk.eras), walk.eras
+        FROM walk
+        WHERE walk.ring_position < p_until
+    )
+    SELECT walk.ring_position FROM walk WHERE walk.ring_position > p_after
 $tenantfair_ring$;
 
 CREATE OR REPLACE FUNCTION tenantfair_run_inserted()
@@ -155,7 +305,6 @@ CREATE OR REPLACE FUNCTION tenantfair_run_inserted()
 AS $tenantfair_run_inserted$
 DECLARE
     v_is_misnamed boolean;
-    v_has_keys    boolean;
 BEGIN
     IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME
@@ -186,8 +335,7 @@ BEGIN
         INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id, serial_key)
         SELECT * FROM inserted WHERE unfinished > 0::bigint AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''))
     )
-    SELECT bool_or(NOT tenantfair_tenant_is_well_formed(nullif(scope_key, ''))), bool_or(serial_key IS NOT NULL)
-    INTO v_is_misnamed, v_has_keys FROM inserted;
+    SELECT true INTO v_is_misnamed FROM inserted WHERE NOT tenantfair_tenant_is_well_formed(nullif(scope_key, ''));
     IF v_is_misnamed THEN
         RAISE EXCEPTION 'a tenant id is in form NFC, has 1..255 bytes, no control characters, no white space at its ends'
             USING
@@ -195,15 +343,6 @@ BEGIN
                 CONSTRAINT = 'tenantfair_run_tenant',
                 TABLE = 'tenantfair_run',
                 COLUMN = 'tenant_id';
-    END IF;
-    IF v_has_keys THEN
-        PERFORM tenantfair_keep_order(scope_key, serial_key, min(enqueued_at), pg_catalog.array_agg(id))
-        FROM new_runs
-        WHERE serial_key IS NOT NULL
-        GROUP BY scope_key, serial_key
-        -- The runs that a move brings were enqueued before this transaction, and keep their times.
-        HAVING min(enqueued_at) >= least(transaction_timestamp(), statement_timestamp())
-            AND max(enqueued_at) <= clock_timestamp();
     END IF;
     RETURN NULL;
 END
@@ -229,9 +368,8 @@ BEGIN
             ring.ring_position, place.scope_key, part.partition,
             part.scope_key IS NULL AND place.scope_key IS NOT NULL,
             coalesce(part.weight, 1), coalesce(part.running, 0), part.lent_at,
-            -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it. Before a loan,
-            -- tenantfair_untidy_positions has seen to that.
-            NOT p_borrowers AND part.scope_key IS NOT NULL AND EXISTS (
+            -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it.
+            part.scope_key IS NOT NULL AND EXISTS (
                 SELECT FROM tenantfair_nudge AS nudge
                 WHERE nudge.era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(nudge.era) = 0
                     AND nudge.ring_position = ring.ring_position
@@ -249,12 +387,9 @@ BEGIN
                 CASE WHEN (group_key <> scope_key) IS NOT TRUE THEN ctid END AS partition,
                 CASE
                     WHEN p_share <> 'slots' THEN NULL
-                    WHEN group_key IS NOT NULL THEN tenantfair_running(scope_key, p_request)
+                    WHEN p_borrowers OR group_key IS NOT NULL THEN tenantfair_running(scope_key, p_request)
                     -- A turn passes a borrower, however many claims it has.
-                    ELSE cardinality(ARRAY (
-                        SELECT true FROM tenantfair_live_claims(place.scope_key, p_request)
-                        LIMIT CASE WHEN NOT p_borrowers THEN weight END
-                    ))
+                    ELSE cardinality(ARRAY (SELECT true FROM tenantfair_live_claims(place.scope_key, p_request) LIMIT weight))
                 END AS running
             -- Read backwards: behind an old snapshot, dead versions pile up before the newest.
             FROM tenantfair_partition WHERE scope_key BETWEEN place.scope_key AND place.scope_key
@@ -293,15 +428,14 @@ BEGIN
                 poison_reason = NULL
             WHERE id = NEW.id;
         END IF;
-        IF OLD.finished_at IS NULL AND (OLD.claim_token IS NULL OR NEW.key_held_since IS NOT NULL) THEN
+        IF OLD.finished_at IS NULL THEN
             RETURN NULL;
         END IF;
     ELSIF OLD.finished_at IS NOT NULL THEN
         RETURN NULL;
-    END IF;
     -- A run that its worker has found expired is cancelled too, but has no start.
-    IF OLD.claim_token IS NOT NULL
-        AND (TG_OP = 'DELETE'::text OR NEW.finished_at IS NULL OR NEW.status = 'cancelled'::text AND NEW.started_at IS NOT NULL)
+    ELSIF OLD.claim_token IS NOT NULL
+        AND (TG_OP = 'DELETE'::text OR NEW.status = 'cancelled'::text AND NEW.started_at IS NOT NULL)
     THEN
         -- The task goes on for a while, so its lease goes on here.
         INSERT INTO tenantfair_handover (scope_key, serial_key, not_before, run_id, claim_token)
@@ -316,6 +450,31 @@ BEGIN
 END
 $tenantfair_serial_run_changed$;
 
+CREATE OR REPLACE FUNCTION tenantfair_shipment_guard()
+    RETURNS trigger
+    LANGUAGE plpgsql
+    SET search_path FROM CURRENT
+    SET enable_seqscan = off
+AS $tenantfair_shipment_guard$
+BEGIN
+    IF NEW.move_state ? 'batches' AND NEW.moved_to IS DISTINCT FROM OLD.moved_to THEN
+        RAISE EXCEPTION 'a batch of the tenant is being handed over; reverse the move with a later version'
+            USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    IF NEW.move_state #> '{batch,runs}' IS DISTINCT FROM OLD.move_state #> '{batch,runs}' THEN
+        IF (
+            SELECT bool_or(batch_id IS NOT NULL OR serial_key IS NOT NULL AND NOT NEW.move_state -> 'batch' ? 'has_keys')
+            FROM tenantfair_run
+            WHERE id = ANY (ARRAY (SELECT jsonb_array_elements_text(NEW.move_state #> '{batch,runs}')::bigint))
+        ) THEN
+            RAISE EXCEPTION 'this version cannot move the runs of a batch or of a serial key; they wait for a later one'
+                USING ERRCODE = 'integrity_constraint_violation';
+        END IF;
+    END IF;
+    RETURN NEW;
+END
+$tenantfair_shipment_guard$;
+
 CREATE OR REPLACE FUNCTION tenantfair_untidy_positions()
     RETURNS bigint[]
     LANGUAGE plpgsql
@@ -327,21 +486,15 @@ BEGIN
         -- Writes nudge every queue, so theirs are the nudges that an empty set of queues sees.
         FROM tenantfair_ring(0, tenantfair_lap_end(), '{}') AS ring
         CROSS JOIN LATERAL (
-            SELECT ARRAY (
+            SELECT count(*) AS nudges, array_agg(DISTINCT scope_key) AS scopes
+            FROM (
                 SELECT scope_key FROM tenantfair_nudge
                 WHERE era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(era) = 0 AND ring_position = ring.ring_position
                 LIMIT 64
-            )
-            OFFSET 0
-        ) AS named (scopes)
-        WHERE cardinality(named.scopes) = 64 OR EXISTS (
-            SELECT FROM (
-                SELECT named.scopes[1]
-                UNION ALL
-                -- Without a group they all name one tenant, and nothing needs sorting.
-                SELECT * FROM (SELECT DISTINCT unnest(named.scopes) OFFSET 0) AS member WHERE named.scopes[1] <> ANY (named.scopes)
-                OFFSET 0
-            ) AS tenant (scope_key)
+            ) AS nudge
+        ) AS named
+        WHERE named.nudges = 64 OR EXISTS (
+            SELECT FROM unnest(named.scopes) AS tenant (scope_key)
             WHERE ring.ring_position <> (SELECT turn.ring_position FROM tenantfair_turn_of(tenant.scope_key) AS turn)
         )
     );
@@ -374,8 +527,6 @@ DECLARE
     v_is_cut  boolean;
     v_timers  bigint;
     v_is_empty boolean;
-    -- Whether the last plan has brought every waiting tenant up to its share.
-    v_all_borrow boolean;
     v_count   integer;
     v_done    boolean;
 BEGIN
@@ -410,10 +561,6 @@ BEGIN
             -- Neither turns nor loans are left.
             v_plan := NULL;
             v_lends := true;
-        ELSIF v_all_borrow OR v_lends AND v_demand <= p_reserve THEN
-            -- This plan would be empty, and making it would read every borrower.
-            v_plan := NULL;
-            v_all_borrow := false;
         ELSIF v_lends THEN
             v_plan := tenantfair_plan_loans(v_demand - p_reserve, v_grants, v_refused, p_request);
         ELSE
@@ -448,11 +595,6 @@ BEGIN
                 RETURN QUERY SELECT * FROM tenantfair_trace_rows(v_plan, v_picked, v_denials, v_call);
             END IF;
             IF NOT v_lends THEN
-                IF v_plan.is_whole AND p_policy.share = 'slots' AND v_picked.granted = v_plan.shares
-                    AND v_cursor.turn_used = 0 AND v_ended.has_moved IS NOT TRUE
-                THEN
-                    v_all_borrow := NOT EXISTS (SELECT FROM unnest(v_picked.picks) WHERE is_poison);
-                END IF;
                 v_cursor := tenantfair_advance(v_cursor, v_plan, v_picked, v_demand = 0);
             END IF;
 
@@ -513,3 +655,5 @@ BEGIN
     RETURN NEXT v_call;
 END
 $tenantfair_walk$;
+
+DROP TRIGGER tenantfair_run_ended ON tenantfair_run;

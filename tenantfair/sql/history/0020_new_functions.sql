@@ -40,7 +40,7 @@ DECLARE
     v_scope   text;
     v_run     jsonb;
     v_columns text;
-    v_count   integer;
+    v_id      bigint;
 BEGIN
     IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT, INSERT, UPDATE'::text) THEN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
@@ -48,7 +48,7 @@ BEGIN
     passed := cardinality(p_ids);
     created := 0;
     FOR v_next IN
-        SELECT given.place, absorbed.id, absorbed.scope_key, found.*
+        SELECT given.place, absorbed.id, absorbed.scope_key, absorbed.serial_key, found.*
         FROM unnest(p_ids) WITH ORDINALITY AS given (id, place)
         CROSS JOIN LATERAL (SELECT * FROM tenantfair_absorbed WHERE id = given.id LIMIT 1) AS absorbed
         LEFT JOIN LATERAL (
@@ -70,6 +70,11 @@ BEGIN
             RETURN;
         END IF;
         CONTINUE WHEN v_next.will_be_seen IS FALSE AND NOT tenantfair_is_covered(v_next.id);
+        -- Another worker may have the earlier end of this key, and may commit later or not at all.
+        CONTINUE WHEN v_next.id > (
+            SELECT id FROM tenantfair_absorbed WHERE scope_key = v_next.scope_key AND serial_key >= v_next.serial_key
+            ORDER BY serial_key, id LIMIT 1
+        );
         BEGIN
             SELECT run INTO v_run FROM tenantfair_absorbed WHERE id = v_next.id FOR UPDATE SKIP LOCKED;
             CONTINUE WHEN NOT FOUND;
@@ -77,10 +82,14 @@ BEGIN
                 -- Built from the enqueue's own columns, so that a new column needs no new version of this function.
                 SELECT string_agg(quote_ident(name), ', ') INTO v_columns FROM jsonb_object_keys(v_run) AS name;
                 EXECUTE 'INSERT INTO tenantfair_run (' || v_columns || ') SELECT ' || v_columns
-                    || ' FROM pg_catalog.jsonb_populate_record(NULL::tenantfair_run, $1) ON CONFLICT DO NOTHING'
-                USING v_run;
-                GET DIAGNOSTICS v_count = ROW_COUNT;
-                CONTINUE WHEN v_count = 0;
+                    || ' FROM pg_catalog.jsonb_populate_record(NULL::tenantfair_run, $1) ON CONFLICT DO NOTHING RETURNING id'
+                INTO v_id USING v_run;
+                CONTINUE WHEN v_id IS NULL;
+                IF v_next.serial_key IS NOT NULL THEN
+                    PERFORM tenantfair_keep_order(
+                        v_next.scope_key, v_next.serial_key, (v_run ->> 'enqueued_at')::timestamptz, ARRAY[v_id]
+                    );
+                END IF;
                 created := created + 1;
                 v_scope := v_next.scope_key;
             ELSIF v_next.will_be_seen AND v_next.expires_at < coalesce(v_run ->> 'expires_at', 'infinity')::timestamptz
@@ -166,3 +175,77 @@ AS $tenantfair_nudged$
     )
     SELECT after FROM walk WHERE step = 0 AND after > p_after
 $tenantfair_nudged$;
+
+CREATE OR REPLACE FUNCTION tenantfair_recorded_ends(p_scope text)
+    RETURNS bigint
+    LANGUAGE plpgsql
+    STABLE
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+AS $tenantfair_recorded_ends$
+BEGIN
+    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT'::text) THEN
+        RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    RETURN (SELECT pg_catalog.count(*) FROM tenantfair_absorbed WHERE scope_key = p_scope AND serial_key IS NOT NULL);
+END
+$tenantfair_recorded_ends$;
+
+CREATE OR REPLACE FUNCTION tenantfair_run_ended()
+    RETURNS trigger
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+    SET enable_seqscan = off
+AS $tenantfair_run_ended$
+DECLARE
+    v_state  text;
+    v_error  jsonb;
+    v_key    text;
+    v_run_id uuid;
+BEGIN
+    IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
+        RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    IF NEW.poisoned_at IS NOT NULL AND OLD.poisoned_at IS NULL THEN
+        v_state := 'poisoned';
+    ELSIF NEW.finished_at IS NOT NULL AND OLD.finished_at IS NULL THEN
+        v_state := NEW.status;
+    ELSE
+        RETURN NULL;
+    END IF;
+    v_error := NEW.errors -> -1;
+    IF v_state = 'cancelled'::text AND NEW.errors <> OLD.errors
+        AND v_error ->> 'exception_class_path'::text = 'tenantfair.exceptions.RunExpired'::text
+    THEN
+        v_state := 'expired';
+    END IF;
+    v_run_id := tenantfair_new_run_id();
+    -- Runs with one key are about one object, so their ends keep their order too. The hash bounds the length.
+    v_key := 'end:'::text || left(encode(sha256(textsend(coalesce(
+        NEW.serial_key, NEW.task_path || ' '::text || coalesce(NEW.debounce_key, NEW.unique_key), NEW.run_id::text
+    ))), 'hex'::text), 32);
+
+    INSERT INTO tenantfair_absorbed (scope_key, unique_key, task_path, serial_key, run)
+    VALUES (NEW.scope_key, v_run_id::text, '', v_key, pg_catalog.jsonb_build_object(
+        'run_id', v_run_id,
+        'tenant_id', NEW.tenant_id,
+        'args', NEW.args,
+        'kwargs', NEW.kwargs,
+        'trace_context', NEW.trace_context,
+        'task_path', NEW.on_end -> 'task_path'::text,
+        'queue_name', NEW.on_end -> 'queue_name'::text,
+        'backend', NEW.on_end -> 'backend'::text,
+        'retry_limit', NEW.on_end -> 'retry_limit'::text,
+        -- Before the backlog that the run was part of, and before any other of the default priority.
+        'priority', greatest(NEW.on_end -> 'priority'::text, pg_catalog.to_jsonb(greatest(NEW.priority::integer, 0) + 1)),
+        'status', 'waiting',
+        'serial_key', v_key,
+        'enqueued_at', clock_timestamp(),
+        'ended', pg_catalog.jsonb_build_object('state', v_state, 'run_id', NEW.run_id, 'error', v_error)
+    ));
+    -- For the link on the run's page.
+    UPDATE tenantfair_run SET on_end = on_end || pg_catalog.jsonb_build_object('run_id', v_run_id) WHERE id = NEW.id;
+    RETURN NULL;
+END
+$tenantfair_run_ended$;

@@ -7,10 +7,10 @@ from tenantfair.sql import install
 
 
 class Migration(migrations.Migration):
-    dependencies = [("tenantfair", "0019_new_functions_fits_0013")]
+    dependencies = [("tenantfair", "0020_new_functions_fits_0013")]
 
     operations = [
         lock_with_parking(),
-        migrations.RunSQL(install("0020_functions"), install("0020_functions.reverse")),
+        migrations.RunSQL(install("0021_functions"), install("0021_functions.reverse")),
         lock_with_parking(),
     ]

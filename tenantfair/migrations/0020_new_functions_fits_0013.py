@@ -7,10 +7,10 @@ from tenantfair.sql import install
 
 
 class Migration(migrations.Migration):
-    dependencies = [("tenantfair", "0018_indexes_fits_0013")]
+    dependencies = [("tenantfair", "0019_ends_fits_0013")]
 
     operations = [
         lock_with_parking(),
-        migrations.RunSQL(install("0019_new_functions"), install("0019_new_functions.reverse")),
+        migrations.RunSQL(install("0020_new_functions"), install("0020_new_functions.reverse")),
         lock_with_parking(),
     ]

@@ -7,3 +7,7 @@ DROP FUNCTION tenantfair_follow_up_on;
 DROP FUNCTION tenantfair_keep_order;
 
 DROP FUNCTION tenantfair_nudged;
+
+DROP FUNCTION tenantfair_recorded_ends;
+
+DROP FUNCTION tenantfair_run_ended;

@@ -1,0 +1,34 @@
+"""What an `on_end` task learns of the run that has ended. `tenantfair_run_ended` records it."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field
+from typing import Any, Literal
+from uuid import UUID
+
+from tenantfair.compat import TaskError
+from tenantfair.execution.results import task_errors
+
+EndState = Literal["completed", "failed", "poisoned", "cancelled", "expired"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Ended:
+    """One end of a run. `error` is the last error that the run had stored, and None if it completed."""
+
+    state: EndState
+    run_id: UUID
+    error: TaskError | None = field(default=None, repr=False)
+
+
+def read_end(text: str) -> Ended:
+    """Decode the `ended` of a lease."""
+    stored = json.loads(text)
+    errors = [] if stored["state"] == "completed" else task_errors([stored["error"]])
+    return Ended(state=stored["state"], run_id=UUID(stored["run_id"]), error=next(iter(errors), None))
+
+
+def stored_end(state: str, run_id: UUID, error: Any) -> str:
+    """Return the `ended` of a lease that no database has granted."""
+    return json.dumps({"state": state, "run_id": str(run_id), "error": error})

@@ -1,0 +1,1 @@
+SELECT tenantfair_recorded_ends(%(scope_key)s::text)

@@ -1,0 +1,54 @@
+"""A move loses no end of a run, and repeats none."""
+
+import pytest
+from django.db import IntegrityError
+
+from tenantfair import policy, runs
+from tenantfair.models import Partition, Run
+from tenantfair.testing import drain
+from tests.moving.support import claim, complete, move, move_until, partition
+from tests.support.db.rows import connect
+from tests.support.ends import enqueue, process
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+@pytest.fixture(autouse=True)
+def _policy(east):
+    policy.synchronize()
+
+
+def test_the_target_tells_the_ends_from_before_during_and_after_the_move(east, told):
+    members = [runs.NewRun.of(process, name) for name in ("during", "member")]
+    runs.enqueue_batch(members, tenant_id="acme", using="default")
+    leases = claim("default", 1)
+    runs.cancel(enqueue("before", using="default"))
+    enqueue("after", using="default")
+    assert not move().moved
+    complete(leases, "default")
+    assert move().moved
+
+    drain(using=east)
+    assert sorted(name for name, _ in told) == ["after", "before", "during", "member"]
+    assert drain() == []
+
+
+def test_the_move_waits_for_an_end_that_a_worker_is_turning_into_a_run(east, told):
+    runs.cancel(enqueue(using="default"))
+    with connect() as worker, worker.transaction():
+        worker.execute("SELECT FROM tenantfair_absorbed FOR UPDATE")
+        assert not move().moved
+    assert move().moved
+    drain(using=east)
+    assert told == [("", "cancelled")]
+
+
+@pytest.mark.parametrize("kind", ["runs", "members"])
+def test_an_earlier_version_can_neither_open_nor_deliver_a_shipment_with_on_end(kind):
+    enqueue(using="default")
+    shipment = {"id": "x", kind: [Run.objects.get().pk], "periodic_tasks": []}
+    with pytest.raises(IntegrityError, match="on_end"):
+        Partition.objects.update(move_state={"batch": shipment})
+
+    move_until("_deliver")
+    assert partition("default").move_state["batch"]["periodic_tasks"] is True

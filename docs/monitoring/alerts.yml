@@ -69,7 +69,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: A cap or a rate on {{ $labels.database }} lets fewer runs start than arrive.
+          summary: A cap, a rate or a serial key on {{ $labels.database }} lets fewer runs start than arrive.
           description: The admin's dashboard names the limit.
 
       - alert: TenantfairLeasesExpired

@@ -25,10 +25,18 @@ from tenantfair.admin.base.breakdown import (
     notes,
     table,
 )
-from tenantfair.admin.base.counts import number
+from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.forms import RateField, WholeNumberField, cap_field, require_option_support
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import STATE_LABELS, cause_badge, code, duration, highlight, link
+from tenantfair.admin.base.markup import (
+    STATE_LABELS,
+    cause_badge,
+    code,
+    duration,
+    highlight,
+    link,
+    with_detail,
+)
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.conf import is_queue_name
 from tenantfair.core.display import quoted
@@ -132,6 +140,9 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
             cells: list[object] = [
                 count_cell(figures.count(name, word), links, queue=name, state=word) for word in _COUNTED
             ]
+            if behind := figures.groups[name].behind_keys:
+                count = bounded_count(behind, is_exact="waiting" not in figures.cut_short)
+                cells[0] = with_detail(cells[0], links.behind_keys(count, queue=name))
             wait = oldest.get(name)
             cells.append(format_html("{} {}", cause_badge(wait.cause), duration(wait.wait)) if wait else "-")
             if capacity is not None:

@@ -20,13 +20,14 @@ NotDue = Literal["running", "finished", "scheduled", "waiting", "poisoned"]
 Limit = Literal["paused", "at_cap", "rate_limited"]
 # What remains for a due run that no limit holds back.
 WorkerCause = Literal["no_worker", "workers_full", "awaiting_turn"]
-# Why the oldest due run of a tenant waits.
-Cause = Literal[Limit, WorkerCause]
+# Why a tenant's work waits. A run that is behind its serial key is not due, and has the reason "waiting".
+Cause = Literal[Limit, WorkerCause, "behind_key"]
 # A run has the first reason that applies, in this order.
 Reason = Literal[NotDue, Limit, "behind_own_runs", WorkerCause]
 
 NOT_DUE: Final[tuple[NotDue, ...]] = get_args(NotDue)
-LIMIT_CAUSES: Final[tuple[Cause, ...]] = get_args(Limit)
+# More workers do not shorten these waits.
+LIMIT_CAUSES: Final[tuple[Cause, ...]] = (*get_args(Limit), "behind_key")
 CAUSES: Final[tuple[Cause, ...]] = get_args(Cause)
 REASONS: Final[tuple[Reason, ...]] = get_args(Reason)
 
@@ -46,7 +47,7 @@ class Wording:
     advice: Mapping[str | None, _StrOrPromise] = field(default_factory=dict)
 
 
-WORDING: Final[Mapping[Reason, Wording]] = {
+WORDING: Final[Mapping[Reason | Cause, Wording]] = {
     "running": Wording(
         sentences={"run": _("This run is running."), "tenant": _("All due runs of this tenant are running.")}
     ),
@@ -138,6 +139,17 @@ WORDING: Final[Mapping[Reason, Wording]] = {
         label=_("workers full"), advice={None: _("Add workers or threads, or wait for a run to end.")}
     ),
     "awaiting_turn": Wording(label=_("awaiting its turn")),
+    "behind_key": Wording(
+        label=_("behind a key"),
+        noun=_("a serial key"),
+        sentences={"tenant": _("Runs that wait for a serial key: %(runs)s, the oldest since %(since)s.")},
+        advice={
+            "tenant": _(
+                "A key's runs go one at a time, so more workers would not help. Check the run in front, or"
+                " use finer keys."
+            )
+        },
+    ),
 }
 
 # The sentence about a batch that has ended, by its state.

@@ -44,6 +44,7 @@ _COUNTED_AS: Final[dict[State, str]] = {
 _OUTCOMES: Final = ("completed", "failed", "cancelled")
 WORDS: Final = ("running", "due", "scheduled", "retrying", "waiting", "poisoned", *_OUTCOMES)
 _DURATION: Final = F("finished_at") - F("last_attempted_at")
+_BEHIND_KEY: Final = models.Count("serial_key", filter=Q(key_held_since=None))
 _HAS_ENDED_ITSELF: Final = ~Q(status="cancelled")
 
 
@@ -55,6 +56,8 @@ class Group:
     counts: Counter[str] = field(default_factory=Counter)
     mean_duration: timedelta | None = None
     max_duration: timedelta | None = None
+    # Those of its waiting runs that wait for a serial key.
+    behind_keys: int = 0
 
     @property
     def ended(self) -> int:
@@ -93,9 +96,10 @@ def read(by: Column, runs: QuerySet[Run], scope_keys: Collection[str] | None = N
     with index_scans_only(runs.db), without_sorts(runs.db) if scope_keys is None else nullcontext():
         for state, word in _COUNTED_AS.items():
             retrying = models.Count("pk", filter=IS_RETRYING)
-            rows = _grouped(by, runs, state, scope_keys, retrying=retrying)
+            rows = _grouped(by, runs, state, scope_keys, retrying=retrying, behind_key=_BEHIND_KEY)
             for row in rows:
                 found.groups[row[by]].counts.update({word: row["total"], "retrying": row["retrying"]})
+                found.groups[row[by]].behind_keys += row["behind_key"]
             if sum(row["total"] for row in rows) >= WINDOW:
                 found.cut_short |= {word, "retrying"} if state in ("queued", "scheduled") else {word}
         rows = _grouped(

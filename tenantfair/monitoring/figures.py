@@ -21,7 +21,7 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition, Run, Schedule, Survey, WorkerStatus
 from tenantfair.models.runs import lease_has_expired
 from tenantfair.monitoring.backlog import Backlog, read_backlog
-from tenantfair.monitoring.loads import MEASURES, STATES, Count, Measure, TenantLoad, Wait, measure
+from tenantfair.monitoring.loads import MEASURES, NO_RUNS, STATES, Count, Measure, TenantLoad, Wait, measure
 from tenantfair.monitoring.retries import Retries, read_retries
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.monitoring.trend import Trend
@@ -57,7 +57,7 @@ class Totals:
     due: Count
     running: Count
     scheduled: Count
-    # Waiting for a signal.
+    # Waiting for a signal or a serial key.
     waiting: Count
     failed: Count
     poisoned: Count
@@ -75,6 +75,8 @@ class Totals:
     surveyed_at: datetime | None
     # The live workers that claim no more and still have runs.
     retiring_workers: int = 0
+    # Those of the waiting runs that wait for a serial key.
+    behind_keys: Count = NO_RUNS
 
 
 class Running(NamedTuple):
@@ -216,7 +218,7 @@ class Figures:
         return self._measured[0]
 
     def worst_waits(self) -> dict[Cause, Wait]:
-        """Return the longest wait for each cause that holds a due run back."""
+        """Return the longest wait for each cause that holds a run back."""
         worst: dict[Cause, Wait] = {}
         for wait in sorted(self.waits(), key=lambda wait: wait.since):
             worst.setdefault(wait.cause, wait)
@@ -265,6 +267,7 @@ class Figures:
             .only("threads", "busy", "is_listening", "is_draining")
         )
         counts = {name: self._count(name, row) for name in ("tenants", "failed", *STATES)}
+        counts["behind_keys"] = self.behind_keys if counts["waiting"] else NO_RUNS
         is_surveyed = any(count.kind == "surveyed" for count in counts.values())
         return Totals(
             expired_leases=counts.pop("expired"),
@@ -291,6 +294,20 @@ class Figures:
             if self.is_complete and all(part.is_exact for part in parts):
                 return Count(sum(map(int, parts)))
             lower_bound = max(lower_bound, sum(map(int, parts)))
+        return self._estimate(name, lower_bound)
+
+    @property
+    def behind_keys(self) -> Count:
+        """The number of runs that wait for a serial key."""
+        parts = [tenant.behind_keys for tenant in self.tenants]
+        seen, are_exact = sum(map(int, parts)), all(part.is_exact for part in parts)
+        if are_exact and self.is_complete:
+            return Count(seen)
+        # The survey counts no further into a tenant's backlog than this reading does.
+        is_surveyed = are_exact and self.among is None
+        return self._estimate("behind_keys", seen) if is_surveyed else Count(seen, "at_least")
+
+    def _estimate(self, name: str, lower_bound: int) -> Count:
         surveyed = self._surveyed.counts.get(name, -1)
         return Count(surveyed, "surveyed") if surveyed >= lower_bound else Count(lower_bound, "at_least")
 
@@ -345,7 +362,7 @@ def totals(*, using: str | None = None) -> Totals:
 
 
 def worst_waits(*, using: str | None = None) -> dict[Cause, Wait]:
-    """Return the longest wait for each cause that holds a due run back. Runs that are not due never count."""
+    """Return the longest wait for each cause that holds a run back. Scheduled runs never count."""
     return read(using=using).worst_waits()
 
 

@@ -12,6 +12,7 @@ from tenantfair.db import Database
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.policy.options import quota_in_force
 from tenantfair.runs.capacity import Capacity
+from tenantfair.runs.key_backlogs import KeyBacklog, read_key_backlogs
 
 Measure = Literal["wait", "backlog", "running"]
 MEASURES: Final[tuple[Measure, ...]] = get_args(Measure)
@@ -47,9 +48,12 @@ class Count:
         return {"exact": "{}", "at_least": "{}+", "surveyed": "~{}"}[self.kind].format(self.value)
 
 
+NO_RUNS: Final = Count(0)
+
+
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """How long the oldest due run of one tenant, queue and cause has waited."""
+    """How long the oldest run of one tenant, queue and cause has been due, or behind its serial key."""
 
     scope_key: str
     # None if the work may be in any queue.
@@ -67,7 +71,7 @@ class Wait:
 
     @property
     def unexplained(self) -> timedelta:
-        """The part of the wait that no pause, cap or rate explains.
+        """The part of the wait that no pause, cap, rate or key explains.
 
         While a tenant is `awaiting_turn`, threads are free. So only the time since its last start or finish
         counts, and not the age of its backlog.
@@ -93,6 +97,8 @@ class TenantLoad:
     # If it has due runs: how long ago the newest became due, and how long ago a run finished.
     since_arrival: timedelta | None = None
     since_finish: timedelta | None = None
+    # Those of its waiting runs that wait for a serial key.
+    behind_keys: Count = NO_RUNS
 
     @property
     def is_near_quota(self) -> bool:
@@ -101,20 +107,23 @@ class TenantLoad:
 
     @property
     def wait(self) -> timedelta | None:
-        """How long its oldest due run has waited; None if no run is due."""
+        """Its longest wait; None if no run is due or behind a key."""
         return self.waits[0].wait if self.waits else None
 
     @property
     def cause(self) -> Cause | None:
-        """Why its oldest due run waits."""
+        """The cause of its longest wait."""
         return self.waits[0].cause if self.waits else None
 
     @property
     def main_wait(self) -> Wait | None:
         """The wait to fix first: a missing worker comes before a cap, a rate and any longer wait."""
-        for wait in self.waits:
+        due = [wait for wait in self.waits if wait.cause != "behind_key"]
+        for wait in due:
             if wait.workers == "no_worker" and wait.cause != "paused":
                 return replace(wait, cause="no_worker", is_between_runs=False)
+        if due and due[0].cause != "awaiting_turn":
+            return due[0]  # it may be the run in front of a key's backlog
         return self.waits[0] if self.waits else None
 
     @property
@@ -133,18 +142,29 @@ def measure(database: Database, scope_keys: Iterable[str], capacity: Capacity) -
     parameters = {"scope_keys": sorted(set(scope_keys)), "count_limit": COUNT_LIMIT, "moment": _BETWEEN_RUNS}
     rows = database.dicts("measure_tenants", parameters)
     capacity = capacity.for_tenants((row["scope_key"] for row in rows if row["queues"]), database)
-    return [
-        TenantLoad(
+    keyed = read_key_backlogs(database, [row["scope_key"] for row in rows if row["waiting"]])
+
+    def load(row: dict[str, Any]) -> TenantLoad:
+        backlogs = keyed[row["scope_key"]]
+        waits = [*_waits(row, capacity), *(_key_wait(row, each, capacity) for each in backlogs)]
+        is_exact = all(each.is_exact for each in backlogs)
+        return TenantLoad(
             row["scope_key"],
             _counts(row),
-            tuple(sorted(_waits(row, capacity), key=lambda wait: (wait.since, wait.cause))),
+            tuple(sorted(waits, key=lambda wait: (wait.since, wait.cause))),
             unfinished=row["unfinished"],
             quota=quota_in_force(row["max_backlog"]),
             since_arrival=row["since_arrival"],
             since_finish=row["since_finish"],
+            behind_keys=Count(sum(each.runs for each in backlogs), "exact" if is_exact else "at_least"),
         )
-        for row in rows
-    ]
+
+    return list(map(load, rows))
+
+
+def _key_wait(row: dict[str, Any], backlog: KeyBacklog, capacity: Capacity) -> Wait:
+    age, workers = max(row["now"] - backlog.since, _NO_TIME), capacity.cause(backlog.queue)
+    return Wait(row["scope_key"], backlog.queue, "behind_key", backlog.since, age, _NO_TIME, workers=workers)
 
 
 def _counts(row: dict[str, Any]) -> dict[str, Count]:

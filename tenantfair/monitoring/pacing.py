@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tenantfair import policy, runs
+from tenantfair.core.reasons import Limit
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.monitoring.loads import measure
@@ -19,11 +20,13 @@ def explain_tenant(tenant_id: str | None, *, using: str) -> runs.Explanation:
         return why
     with index_scans_only(using):
         loads = measure(Database(using), [scope_key], read_capacity(using))
-    wait = next((wait for load in loads for wait in load.waits if wait.queue in (None, why.queue)), None)
+    due = (wait for load in loads for wait in load.waits if wait.cause != "behind_key")
+    wait = next((wait for wait in due if wait.queue in (None, why.queue)), None)
     if wait is None or not wait.is_between_runs:
         return why
     own = policy.inspect_many([scope_key], count_limit=1, using=using)[scope_key]
-    why = replace(why, reason=wait.cause, limited_by="tenant", max_other_starts=None)
+    limit: Limit = "at_cap" if wait.cause == "at_cap" else "rate_limited"
+    why = replace(why, reason=limit, limited_by="tenant", max_other_starts=None)
     shared = policy.get_default(using=using).queue_limits.get(why.queue or "")
     if shared and not own.rate:
         is_shared_cap = shared.cap is not None and own.cap is not None and shared.cap <= own.cap

@@ -64,13 +64,14 @@ UP: Final = Gauge("tenantfair_database_up", "1 if the database's gauges were rea
 EXACT: Final = Gauge("tenantfair_gauges_exact", "0 if a count or a wait is an estimate or a lower bound.")
 PAUSED: Final = Gauge("tenantfair_domain_paused", "1 while all work on the database is paused.")
 RUNS: Final = Gauge("tenantfair_runs", "Runs by state.", ("state",))
+BEHIND_KEYS: Final = Gauge("tenantfair_runs_behind_keys", "Waiting runs that wait for a serial key.")
 EXPIRED: Final = Gauge("tenantfair_expired_leases", "Claimed runs whose lease has expired.")
 TENANTS: Final = Gauge("tenantfair_active_tenants", "Tenants with unfinished runs.")
 WORKERS: Final = Gauge("tenantfair_live_workers", "Worker processes that have reported lately.")
 THREADS: Final = Gauge("tenantfair_worker_threads", "Task threads of the live workers.", ("state",))
 LISTENERS: Final = Gauge("tenantfair_listeners", "Live workers by the state of their listener.", ("state",))
 WAIT: Final = Gauge(
-    "tenantfair_longest_wait_seconds", "The longest wait of any tenant's due run, by cause.", ("cause",)
+    "tenantfair_longest_wait_seconds", "The longest wait of any tenant's run, by cause.", ("cause",)
 )
 STALL: Final = Gauge(
     "tenantfair_longest_stall_seconds",
@@ -88,6 +89,7 @@ GAUGES: Final = (
     PROBLEM,
     WARNING,
     RUNS,
+    BEHIND_KEYS,
     EXPIRED,
     TENANTS,
     WORKERS,
@@ -110,13 +112,14 @@ def samples(figures: Figures, top_tenants: int, queues: Sequence[str] = ()) -> I
     totals, worst = figures.totals, figures.worst_waits()
     runs = {state: getattr(totals, state) for state in RUN_STATES}
     wanted = wanted_threads(queues, using=figures.using) if queues else {}
-    counts = (*runs.values(), totals.expired_leases, totals.tenants, *wanted.values())
+    counts = (*runs.values(), totals.behind_keys, totals.expired_leases, totals.tenants, *wanted.values())
     yield Sample(UP, 1)
     yield Sample(EXACT, figures.is_complete and all(count.is_exact for count in counts))
     yield Sample(PAUSED, totals.is_paused)
     yield from _findings(figures)
     for state, count in runs.items():
         yield Sample(RUNS, count.value, (state,))
+    yield Sample(BEHIND_KEYS, totals.behind_keys.value)
     yield Sample(EXPIRED, totals.expired_leases.value)
     yield Sample(TENANTS, totals.tenants.value)
     yield Sample(WORKERS, totals.live_workers)

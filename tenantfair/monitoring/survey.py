@@ -56,6 +56,7 @@ class SurveyPass:
     def add(self, tenant: TenantLoad) -> None:
         """Add a tenant to the totals, and to the rankings in which it is among the first."""
         self.count("tenants", 1)
+        self.count("behind_keys", tenant.behind_keys.value)
         for state, count in tenant.counts.items():
             self.count(state, count.value)
         for name, score, size in _scores(tenant):

@@ -65,10 +65,11 @@ def wanted_threads(queues: Iterable[str], *, using: str | None = None) -> dict[s
     count_own_writes(database)
     with index_scans_only(database.alias):
         is_fair = Policy.objects.using(database.alias).filter(admission_mode="tenant_fair").exists()
-        rows, is_exact = _read_due(database, names) if is_fair else ([], True)
-        # Running runs are read last, so that one which starts meanwhile is not missed.
-        totals = database.rows("wanted_totals", {"is_fifo": not is_fair, "runs": RUNS})
-        is_exact &= sum(read for *_, read in totals) < RUNS
+        scope_keys, is_exact = _read_tenants(database, names) if is_fair else ([], True)
+        parameters = {"scope_keys": scope_keys, "is_fifo": not is_fair, "runs": RUNS, "soon": SOON}
+        lanes, totals = database.one("wanted_runs", parameters)
+        rows = [_Due(*lane.values()) for lane in lanes]
+        is_exact &= not any(row.is_cut for row in rows) and sum(read for *_, read in totals) < RUNS
         threads, waiting = _deal(rows), {row.queue for row in rows if row.runs and row.has_token_soon}
         # The limits are not in force until the first worker has switched the engine.
         must_switch = not is_fair and get_settings().engine == "tenant_fair"
@@ -103,17 +104,15 @@ def queue_names(queues: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def _read_due(database: Database, names: list[str]) -> tuple[list[_Due], bool]:
-    """Return the due runs that no pause holds back, and whether those include all that could start."""
+def _read_tenants(database: Database, names: list[str]) -> tuple[list[str], bool]:
+    """Return the tenants to measure, and whether those are all that have unfinished runs."""
     ring = Schedule.objects.using(database.alias).filter(in_ring=True).order_by("ring_position")
     scope_keys = list(ring.values_list("pk", flat=True)[: TENANTS + 1])
     has_all = len(scope_keys) <= TENANTS
     if not has_all:
         found = database.rows("wanted_tenants", {"queues": names, "tenants": TENANTS, "soon": SOON})
         scope_keys = [key for (key,) in found]
-    parameters = {"scope_keys": scope_keys, "runs": RUNS, "soon": SOON}
-    rows = [_Due(*row) for row in database.rows("wanted_due", parameters)]
-    return rows, has_all and not any(row.is_cut for row in rows)
+    return scope_keys, has_all
 
 
 def _deal(rows: Sequence[_Due]) -> Counter[str]:

@@ -28,6 +28,7 @@ from tenantfair.runs import isolating, serial_keys
 from tenantfair.runs.batches import reading as batches
 from tenantfair.runs.capacity import Capacity, read_capacity
 from tenantfair.runs.explanation import Explanation
+from tenantfair.runs.key_backlogs import KeyBacklog, read_key_backlogs
 from tenantfair.runs.outcomes import UNSET
 from tenantfair.runs.owners import Owner, owned_by
 from tenantfair.runs.states import SLICES
@@ -176,8 +177,19 @@ def _of_tenants(
     tenant_ids = [scope_key or None for scope_key in scope_keys]
     idle = {each: Explanation(reason="finished", subject="tenant", tenant_id=each) for each in tenant_ids}
     explained = idle | {facts["tenant_id"]: _explanation(facts, "tenant", capacity) for facts in rows}
+    for scope_key, backlogs in read_key_backlogs(database, list(set(scope_keys))).items():
+        explained[scope_key or None] = _with_key_backlogs(explained[scope_key or None], backlogs)
     explanations = _with_waits(list(explained.values()), database)
     return {each.tenant_id: each for each in _with_moves(explanations, database)}
+
+
+def _with_key_backlogs(why: Explanation, backlogs: list[KeyBacklog]) -> Explanation:
+    return replace(
+        why,
+        behind_keys=sum(each.runs for each in backlogs),
+        behind_keys_is_exact=all(each.is_exact for each in backlogs),
+        behind_keys_since=min(each.since for each in backlogs),
+    )
 
 
 def _with_waits(explanations: list[Explanation], database: Database) -> list[Explanation]:

@@ -89,6 +89,10 @@ class Explanation:
     has_long_runs: bool = False
     # The ids of the queue's workers that have only reserved threads. No sentence names them: they show hosts.
     reserve_workers: tuple[str, ...] = ()
+    # For a tenant: its runs that wait for a serial key, and since when the oldest does.
+    behind_keys: int | None = None
+    behind_keys_is_exact: bool = True
+    behind_keys_since: datetime | None = None
 
     @property
     def sentence(self) -> str:
@@ -110,6 +114,8 @@ class Explanation:
             return _("Check that the run has stopped, then reap its lease.")
         if self.awaits_key:
             return _("If the run in front is stuck, retry or cancel it.") if self.in_front else ""
+        if self.behind_keys and self.reason in {"running", "scheduled", "awaiting_turn"}:
+            return str(WORDING["behind_key"].advice["tenant"])
         if self.subject == "batch" and self.status == "failed":
             if self.stage_error:
                 return _("Remove the cause of the error, then retry the batch.")
@@ -168,6 +174,12 @@ def _sentences(why: Explanation) -> Iterator[str]:
         yield _("It waits for a worker that has its task and accepts its arguments; see its last error.")
     if why.behind:
         yield behind_sentence(why.behind)
+    if why.behind_keys:
+        runs = _number(why.behind_keys) + ("" if why.behind_keys_is_exact else "+")
+        yield WORDING["behind_key"].sentences["tenant"] % {
+            "runs": runs,
+            "since": _time(why.behind_keys_since),
+        }
     if why.ahead:
         yield _ahead(why.ahead, why.ahead_is_exact)
     if why.parent and why.parent != why.tenant_id:

@@ -106,6 +106,7 @@ def test_runs_workers_and_listeners_are_counted():
 
     others = ("_seconds", "_problem", "_warning")
     assert {key: value for key, value in found.items() if not key[0].endswith(others)} == {
+        ("tenantfair_runs_behind_keys", "default"): 0,
         (UP, "default"): 1,
         ("tenantfair_gauges_exact", "default"): 1,
         ("tenantfair_domain_paused", "default"): 0,

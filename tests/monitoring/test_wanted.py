@@ -9,6 +9,7 @@ from django.db import connection, transaction
 from django.utils import timezone
 
 from tenantfair import monitoring, policy, runs
+from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy, Run
 from tenantfair.monitoring import wanted as module
@@ -183,6 +184,25 @@ def test_a_serial_key_counts_one_run():
         runs.enqueue(add, args=[1], tenant_id="acme", serial_key=key)
 
     assert wanted() == (2, 0, 0)
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_busy_key_counts_one_although_it_moves_on_between_any_two_statements(is_running):
+    runs.enqueue_many([runs.NewRun(task=echo, tenant_id="acme", serial_key="a")] * 20)
+    leases = list(claim().leases) if is_running else []
+
+    def move_on(execute, *statement):
+        connection.execute_wrappers.remove(move_on)
+        if leases:
+            runs.finish([runs.Completed(leases.pop(), None)])
+            Database("default").execute("fold_counts")
+        else:
+            leases.extend(claim().leases)
+        connection.execute_wrappers.append(move_on)
+        return execute(*statement)
+
+    with connection.execute_wrapper(move_on):
+        assert wanted() == (1, 0, 0)
 
 
 def test_the_fifo_engine_has_no_limits(settings):

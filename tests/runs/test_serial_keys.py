@@ -493,7 +493,7 @@ def test_the_wait_for_a_key_is_no_stall_and_no_wait_for_a_worker():
     enqueue(), enqueue()
     (holder,) = claim()
     Run.objects.update(enqueued_at=F("enqueued_at") - HOUR)
-    assert not monitoring.Figures("default").waits()
+    assert list(monitoring.worst_waits()) == ["behind_key"]
 
     complete(holder)
     (wait,) = monitoring.Figures("default").waits()

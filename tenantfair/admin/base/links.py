@@ -12,14 +12,17 @@ from django.urls import NoReverseMatch
 from django.utils.functional import lazy
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
 
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.databases import admin_url, url_name
 from tenantfair.admin.base.markup import id_label, link
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Partition, Run
+from tenantfair.monitoring import Count
 from tenantfair.tenants import TENANTLESS_SCOPE, validate_tenant
 
 # A tenant's object id is its scope key, except for two keys that no URL can carry: the tenantless scope's is
@@ -114,6 +117,10 @@ class Links:
     def runs(self, **filters: Any) -> str:
         """Return the URL of the runs that match. `filters` are the arguments of `runs_query()`."""
         return self.page(Run, query=runs_query(**filters))
+
+    def behind_keys(self, count: Count, **filters: Any) -> SafeString:
+        """Return the number of runs that wait for a serial key, linked to the waiting runs that match."""
+        return link(_("%s behind a key") % number(count), self.runs(state="waiting", **filters))
 
     def bulk(self, action: Literal["cancel", "retry"], **filters: Any) -> str:
         """Return the URL of the page that confirms an action on all runs that match."""

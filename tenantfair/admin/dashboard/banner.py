@@ -22,6 +22,7 @@ from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import duration, scope_label
 from tenantfair.admin.base.pauses import all_paused, origin_text, with_end
 from tenantfair.core.display import printable, quoted
+from tenantfair.core.reasons import WORDING
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Batch, Lease, Partition, PeriodicTask, Policy, Queue, Run, Task, WorkerStatus
 from tenantfair.monitoring import Figures, Problem, Wait, findings, pacing
@@ -271,6 +272,12 @@ def _slow_run(problem: Problem, links: Links) -> Alert:
 
 
 def _long_at_cap(problem: Problem, links: Links) -> Alert:
+    if problem.wait and problem.wait.cause == "behind_key":
+        scope_key, advice = problem.wait.scope_key, WORDING["behind_key"].advice["tenant"]
+        detail = _("A run has waited for %s.") % _span(problem)
+        detail = _with_tenant(f"{detail} {advice}", replace(problem, scope_key=scope_key), links)
+        url = links.runs(state="waiting", tenant=scope_key)
+        return _alert(problem, _("Runs wait behind a serial key."), detail, _("Show waiting runs"), url)
     if problem.wait and problem.held_by is not None:
         headline = _("The queue %s is at its shared cap.") % quoted(problem.wait.queue or "")
         return _of_threads(

@@ -109,12 +109,14 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
     running, expired, due, scheduled = counts
     # The lists show a run as running until it is taken over, also after its lease has expired.
     overdue = [link(_("%s expired") % number(expired), links.page(Lease))] if expired else []
-    longest = max((wait.wait for wait in figures.waits()), default=None)
+    longest = max((wait.wait for wait in figures.waits() if wait.cause != "behind_key"), default=None)
     later = link(_("%s scheduled") % number(scheduled), links.runs(state="scheduled"))
     waited = link(_("longest for %s") % duration(longest), links.tenants_by("oldest_wait"))
     waits: list[str] = [
         text for text, applies in ((waited, due and longest is not None), (later, scheduled)) if applies
     ]
+    if figures.behind_keys:
+        waits.append(links.behind_keys(figures.behind_keys))
     if growth := figures.trend.growth:
         waits.insert(0, _("grows by %s a minute") % number(round(growth)))
     elif due and (left := figures.trend.time_to_drain):

@@ -66,7 +66,9 @@ def _held_back(tenant: TenantLoad, links: Links) -> SafeString:
     """Return a tenant's due runs. Without any, it waits to restart a run whose lease has expired."""
     if not tenant.backlog and (expired := tenant.counts["expired"]):
         return link(_("%s expired") % number(expired), links.runs(state="running", tenant=tenant.scope_key))
-    return link(number(tenant.backlog), links.runs(state="due", tenant=tenant.scope_key))
+    due = link(number(tenant.backlog), links.runs(state="due", tenant=tenant.scope_key))
+    behind = tenant.behind_keys
+    return with_detail(due, links.behind_keys(behind, tenant=tenant.scope_key)) if behind else due
 
 
 def shares(figures: Figures, links: Links) -> Table:

@@ -100,7 +100,10 @@ class TenantColumnsMixin:
 
     @admin.display(description=gettext_lazy("due"), ordering="pk")
     def backlog(self, obj: Partition) -> SafeString:
-        return _linked(obj, backlog_of(inspection_of(obj)), "due")
+        due, load = _linked(obj, backlog_of(inspection_of(obj)), "due"), load_of(obj)
+        if load and load.behind_keys:
+            return with_detail(due, vars(obj)["links"].behind_keys(load.behind_keys, tenant=obj.scope_key))
+        return due
 
     @admin.display(description=gettext_lazy("cause"))
     def cause(self, obj: Partition) -> str | SafeString:
@@ -141,7 +144,8 @@ class TenantColumnsMixin:
 
     @admin.display(description=gettext_lazy("oldest wait"), ordering="pk")
     def oldest_wait(self, obj: Partition) -> str:
-        return duration(inspection_of(obj).oldest_due_wait)
+        load = load_of(obj)
+        return duration(load.wait if load and load.behind_keys else inspection_of(obj).oldest_due_wait)
 
     @admin.display(description=gettext_lazy("place in the order of turns"))
     def ring_position(self, obj: Partition) -> int | None:

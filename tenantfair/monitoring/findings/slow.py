@@ -70,6 +70,27 @@ def starts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         yield _of_wait(
             "long_at_cap", f"at a limit ({wait.cause}){where}, while threads are free", wait, growth
         )
+    else:
+        yield from sorted(_behind_keys(figures), key=lambda found: -found.value)[:1]
+
+
+def _behind_keys(figures: Figures) -> Iterator[Problem]:
+    """Find the old backlogs behind serial keys, unless the runs in front are held up as well."""
+    for tenant in figures.tenants:
+        held_up = {
+            wait.queue
+            for wait in tenant.waits
+            if wait.cause in {"paused", "no_worker"}
+            or (wait.cause != "behind_key" and wait.wait > _LONG_WAIT)
+        }
+        for wait in tenant.waits:
+            if wait.cause == "behind_key" and wait.wait > _LONG_WAIT and not held_up & {wait.queue, None}:
+                seconds = wait.wait.total_seconds()
+                message = (
+                    f"A run has waited {seconds:.0f} s for its serial key in the queue {wait.queue!r}."
+                    f" Runs of its tenant that wait for a key: {tenant.behind_keys}."
+                )
+                yield Problem("long_at_cap", seconds, _LONG_WAIT.total_seconds(), message, wait)
 
 
 def _with_cause(found: Problem, late: list[Wait], figures: Figures) -> Problem:

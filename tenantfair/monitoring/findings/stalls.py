@@ -142,7 +142,7 @@ def _refused_queues(figures: Figures, thresholds: Thresholds) -> Iterator[Proble
             run.age for run in figures.finished if (run.queue_name, run.status) == (queue, "completed")
         ]
         # A snooze makes a run due anew, so with few runs only their first starts show the age.
-        waited = [wait.wait for wait in figures.waits() if wait.queue == queue]
+        waited = [wait.wait for wait in figures.waits() if wait.queue == queue and wait.cause != "behind_key"]
         waited += [run.since_first_start for run in runs]
         age = min([max(waited), *completed])
         if age > most:

@@ -61,6 +61,8 @@ from tenantfair.tenants import (
     chosen_tenant,
     current_tenant,
     is_tenantless_task,
+    run_tenant,
+    tenant_text,
 )
 
 __all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant", "task_options"]
@@ -153,18 +155,20 @@ class TenantFairBackend(BaseTaskBackend):
         """
         from tenantfair import runs
         from tenantfair.execution.results import change, from_view
+        from tenantfair.runs import hooks
         from tenantfair.runs.new import NewRun
 
         self.validate_task(task)
         result = self._queued(task, list(args), dict(kwargs))
         require_arguments_fit(task.func, task.takes_context + len(result.args), tuple(result.kwargs))
         try:
+            tenant = self._tenant_of(task)
             run_id, enqueued_at, is_new = self._create(
                 NewRun(
                     task=task,
                     args=result.args,
                     kwargs=result.kwargs,
-                    tenant_id=self._tenant_of(task),
+                    tenant_id=tenant,
                     retry_limit=self._checked.retry_limit if options_of(task).retry_limit is None else None,
                 )
             )
@@ -176,7 +180,9 @@ class TenantFairBackend(BaseTaskBackend):
                 view = runs.get(run_id, using=self._checked.database)
                 return cast("TaskResult[P, R]", from_view(task, view))
             return result
-        signals.task_enqueued.send_robust(sender=type(self), task_result=result)
+        facts = {"run_id": result.id, "task": task.module_path}
+        with run_tenant(None if tenant is TENANTLESS else tenant_text(tenant)):
+            hooks.send(signals.task_enqueued, type(self), lambda: facts, task_result=result)
         return result
 
     def get_result(self, result_id: str) -> AnyTaskResult:

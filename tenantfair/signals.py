@@ -32,7 +32,8 @@
 
 A receiver of `cap_changed` runs in the transaction's `on_commit`, so the change is already committed.
 
-`runs_cancelled` has `using`, up to 1,000 `run_ids`, and whether they have `expired`. It follows the commit.
+`runs_cancelled` has `using`, up to 1,000 `run_ids` of one tenant, and whether they have `expired`. It follows
+the commit.
 """
 
 from __future__ import annotations

@@ -159,3 +159,15 @@ def is_tenantless_task() -> bool:
 def set_run_tenant(tenant_id: str | None) -> None:
     """Set the tenant of the running task for the rest of the current `contextvars` context."""
     _of_run.set(tenant_id or TENANTLESS_SCOPE)
+
+
+@contextmanager
+def run_tenant(tenant_id: str | None) -> Iterator[None]:
+    """Give the block the tenant that a run's task has, whichever one the caller has chosen."""
+    of_run = _of_run.set(tenant_id or TENANTLESS_SCOPE)
+    chosen = _current.set(None if _current.get() is None else tenant_id)
+    try:
+        yield
+    finally:
+        _current.reset(chosen)
+        _of_run.reset(of_run)

@@ -10,8 +10,8 @@ import logging
 import os
 import sys
 import time
-from collections.abc import Awaitable, Callable, Generator, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import ExitStack
 from contextvars import Context
 from dataclasses import replace
 from datetime import timedelta
@@ -45,7 +45,18 @@ from tenantfair.execution.sessions import task as sessions
 from tenantfair.execution.sessions import turns
 from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.execution.tracing import traced
-from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Yielded, backlog
+from tenantfair.runs import (
+    Abandoned,
+    Completed,
+    Expired,
+    Failed,
+    Outcome,
+    Released,
+    Retry,
+    Yielded,
+    backlog,
+    hooks,
+)
 from tenantfair.runs.log_facts import about, end_facts, end_line
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
@@ -243,20 +254,38 @@ class _Execution:
             if caches is not None:
                 caches.install()
                 stack.callback(caches.close)
-            # A run may name an alias that this host gives to a backend of another package.
-            if hasattr(self.backend, "attempt_context"):
-                try:
-                    stack.enter_context(self.backend.attempt_context(tenant_id))
-                except AttemptEnded as ended:  # it got no turn for its query
-                    return ended.outcome
-                except BaseException as error:
-                    return self._retry(error)
+            entered = stack.enter_context(ExitStack())
+            try:
+                entered.enter_context(hooks.attempt_context(self.backend, tenant_id))
+            except AttemptEnded as ended:  # it got no turn for its query
+                return ended.outcome
+            except BaseException as error:
+                if isinstance(outcome := self._retry(error), Retry | Failed):
+                    hooks.count_error()
+                return outcome
             if failure is None:
-                return (yield from self._attempt())
+                return self._leave(entered, (yield from self._attempt()))
             try:
                 raise failure
             except Exception as error:
-                return self._retry(error)
+                outcome = self._retry(error)
+            return self._leave(entered, outcome)
+
+    def _leave(self, entered: ExitStack, outcome: Outcome) -> Outcome:
+        """Leave the backend's context. An error fails the attempt, because it may be that of a commit."""
+        try:
+            entered.close()
+        except BaseException as error:
+            if isinstance(outcome, Retry | Failed):
+                hooks.report(error, self._hook_facts)
+                return outcome  # the task's own error came first, and has been announced
+            hooks.count_error()
+            lease = self.attempt.lease
+            with ExitStack() as stack:
+                if lease.failures >= lease.retry_limit:  # for the receivers of the failure
+                    stack.enter_context(hooks.working_for(lease.tenant_id, lease.backend, has_caller=False))
+                return self._count_failure(error)
+        return outcome
 
     def _attempt(self) -> _Course:
         try:
@@ -362,6 +391,9 @@ class _Execution:
             return Released(self.attempt.lease, started=False, interrupted=True)
         if not options_of(self.task).allows_retry(error):
             return self._fail(error)
+        return self._count_failure(error)
+
+    def _count_failure(self, error: BaseException) -> Retry:
         safe_error = errors.bounded(errors.from_task(error))
         lease, record = self.attempt.lease, errors.error_record(safe_error)
         if lease.failures + 1 > lease.retry_limit:
@@ -388,6 +420,7 @@ class _Execution:
         try:
             return options_of(self.task).retry_delay(lease.failures + 1)
         except Exception as error:
+            hooks.count_error()
             log_safely(
                 logger,
                 logging.ERROR,
@@ -420,29 +453,18 @@ class _Execution:
         with already_reported(logger, safe_error):
             self._send(signals.task_finished)
         if (framework := frameworks.owner(lease.task_path)) is not None:
-            with self._logging_errors():
+            with hooks.reporting(self._hook_facts, BaseException):
                 framework.on_failure(RunContext(task_result=self.result, running=self.attempt), safe_error)
 
     def _send(self, signal: Signal) -> None:
         """Send the signal unless the lease is known to be lost. No receiver can make the run fail."""
         if self.attempt.monitor.lost.is_set():
             return
-        with self._logging_errors():  # send_robust lets SystemExit and other base exceptions pass
-            signal.send_robust(sender=type(self.backend), task_result=self.result)
+        with hooks.reporting(self._hook_facts, BaseException):
+            hooks.send(signal, type(self.backend), self._hook_facts, task_result=self.result)
 
-    @contextmanager
-    def _logging_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except BaseException:
-            log_safely(
-                logger,
-                logging.ERROR,
-                "Run %s: a signal receiver or a hook has raised an exception",
-                self.attempt.lease.run_id,
-                exc_info=True,
-                extra=about("receiver_left", self.attempt.lease, self.worker_id),
-            )
+    def _hook_facts(self) -> dict[str, Any]:
+        return about("receiver_left", self.attempt.lease, self.worker_id)
 
 
 def _ended_by(error: BaseException | None) -> AttemptEnded | None:

@@ -150,6 +150,7 @@ FAMILIES: Final = (
                 "heartbeat_error",
                 "outcome_error",
                 "launch_error",
+                "hook_error",
                 "stall",
                 "outage",
                 "timeout",

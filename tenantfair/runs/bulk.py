@@ -90,7 +90,7 @@ def cancel_many(
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
     keys = {"serial_key": serial_key, "unique_key": unique_key}
-    return _change_matching(CANCEL, filters | keys, dry_run, progress, actor, using)
+    return _change_matching(CANCEL, {**filters, **keys}, dry_run, progress, actor, using)
 
 
 def retry_many(
@@ -115,7 +115,7 @@ def retry_many(
     """
     filters = {"tenant_id": tenant_id, "task": task, "state": state, "queue": queue, "before": before}
     keys = {"serial_key": serial_key, "unique_key": unique_key}
-    return _change_matching(RETRY, filters | keys, dry_run, progress, actor, using)
+    return _change_matching(RETRY, {**filters, **keys}, dry_run, progress, actor, using)
 
 
 def _change_matching(
@@ -253,6 +253,7 @@ class _Row(NamedTuple):
     status: str
     batch_id: UUID | None
     run_id: UUID
+    backend: str
 
     @property
     def needed_key(self) -> unique_keys.Key | None:
@@ -376,7 +377,7 @@ class _Action:
                 wakeups.request(alias)
                 if self.announces:
                     manage.announce_cancelled({row.pk: row.task_path for row in free}, alias)
-                    announcing.cancelled([row.run_id for row in free], alias)
+                    announcing.cancelled([(row.run_id, row.scope_key, row.backend) for row in free], alias)
             result = replace(
                 self.result,
                 changed=self.result.changed + len(free),

@@ -70,7 +70,7 @@ def _expire(database: Database, scope_key: str, now: datetime | None) -> int:
     params = {"scope_key": scope_key, "now": now, "limit": _BATCH_RUNS, "error": json.dumps(EXPIRY_ERROR)}
     with database.short_transaction():
         rows = database.rows("expire_runs", {**params, "batches": BATCHES_PER_COMMIT})
-        announcing.cancelled([run_id for (run_id,) in rows], database.alias, expired=True)
+        announcing.cancelled(rows, database.alias, expired=True)
         if expired := len(rows):
             # A slot may be free now, or a batch may go on.
             wakeups.request(database.alias)

@@ -114,8 +114,12 @@ def _settle_outcomes(outcomes: Sequence[Outcome], database: Database) -> Settlem
     settled = _settle(database, writes, leases) if writes else _together([])
     settled = replace(settled, accepted=settled.accepted | withheld) if withheld else settled
     _follow_keys(database, [lease for lease in leases.values() if lease.key_held_since], settled)
-    expired = [row.run_id for row in writes if row.kind == "expired" and row.run_id in settled.accepted]
-    announcing.cancelled(expired, database.alias, expired=True)
+    expired = [
+        leases[row.run_id] for row in writes if row.kind == "expired" and row.run_id in settled.accepted
+    ]
+    announcing.cancelled(
+        [(each.run_id, each.tenant_id, each.backend) for each in expired], database.alias, expired=True
+    )
     return settled
 
 

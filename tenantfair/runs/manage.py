@@ -28,7 +28,7 @@ from tenantfair.exceptions import (
     UniqueKeyTaken,
 )
 from tenantfair.models import Run
-from tenantfair.runs import announcing, unique_keys
+from tenantfair.runs import announcing, hooks, unique_keys
 from tenantfair.runs.batches import marking
 from tenantfair.runs.outcomes import MAX_SIGNALS, UNSET
 from tenantfair.runs.owners import Owner, owned_by
@@ -71,12 +71,13 @@ def announce_cancelled(task_paths: Mapping[int, str], alias: str | None) -> None
 def _announce_to(framework: frameworks.Framework, cancelled: QuerySet[Run]) -> None:
     afterwards = framework.on_cancelling(cancelled.all())
 
+    @hooks.reporting()
     def announce() -> None:
         framework.on_cancelled(cancelled)
         if afterwards is not None:
             afterwards()
 
-    transaction.on_commit(announce, using=cancelled.db, robust=True)
+    transaction.on_commit(announce, using=cancelled.db)
 
 
 def _cancel(run: Run, state: State) -> Changes:
@@ -84,7 +85,7 @@ def _cancel(run: Run, state: State) -> Changes:
         return None
     if state not in CANCEL.states:
         raise RunNotActive(run.run_id, state)
-    announcing.cancelled([run.run_id], run._state.db)
+    announcing.cancelled([(run.run_id, run.tenant_id, run.backend)], run._state.db)
     return CANCEL.columns
 
 

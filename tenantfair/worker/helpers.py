@@ -33,6 +33,7 @@ STATEMENT_SECONDS: Final = 120.0
 class _Lane:
     calls: deque[tuple[Future[Any], Callable[[], Any]]] = field(default_factory=deque)
     threads: int = 0
+    unfinished: int = 0
     moved_at: float = 0.0
 
 
@@ -50,6 +51,7 @@ class Helpers:
         future: Future[T] = Future()
         with self._changed:
             self._lanes[lane].calls.append((future, function))
+            self._lanes[lane].unfinished += 1
             self._changed.notify_all()
             self._staff(self._lanes[lane])
         return future
@@ -65,12 +67,19 @@ class Helpers:
         with self._changed:
             self._changed.wait_for(lambda: not any(lane.threads for lane in self._lanes.values()), seconds)
 
+    @property
+    def unfinished(self) -> int:
+        """How many calls wait or run."""
+        with self._changed:
+            return sum(lane.unfinished for lane in self._lanes.values())
+
     def cancel(self) -> None:
         """Forget the calls that have not begun."""
         with self._changed:
             for lane in self._lanes.values():
                 while lane.calls:
                     lane.calls.pop()[0].cancel()
+                    lane.unfinished -= 1
 
     def _staff(self, lane: _Lane) -> None:
         is_stuck = time.monotonic() - lane.moved_at > _STUCK_SECONDS and lane.threads < _MOST_THREADS
@@ -85,6 +94,8 @@ class Helpers:
         with self._config.naming_database(), self._new_connections():
             while (call := self._take(lane)) is not None:
                 fulfil(*call)
+                with self._changed:
+                    lane.unfinished -= 1
                 for connection in connections.all(initialized_only=True):
                     if connection.errors_occurred:
                         with suppress(Exception):

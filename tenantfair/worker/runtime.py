@@ -125,6 +125,10 @@ class Runtime:
         """End what must not outlive the worker, and ask for the last report."""
         self.timeouts.stop()
         self.maintenance.stop()
+        if dropped := self.context.announcements.unfinished:
+            self.context.announcements.cancel()
+            message = "The worker stops, and drops %d signals about expired or poisoned runs"
+            self.context.log.warning("signals_dropped", message, dropped)
         if self.context.watchdog:
             self.context.watchdog.stop()
         self.reporter.finish(is_clean=is_clean)

@@ -365,10 +365,21 @@ class Worker:
                 return self._cut_off()
             if self._is_held_up() if deadline is None else time.monotonic() > deadline:
                 return self._abandon(EXIT_UNDRAINED)
+        self._send_signals(deadline or time.monotonic() + self.config.drain_timeout)
         left = math.inf if deadline is None else deadline - time.monotonic()
         has_ended = self._close(min(max(left, _SHORTEST_CLOSING), _LONGEST_CLOSING))
         self._log.info("worker_stopped", "Worker %s stopped", self.config.worker_id)
         return EXIT_DRAINED if has_ended else EXIT_UNDRAINED
+
+    def _send_signals(self, deadline: float) -> None:
+        """Wait for the signals of expired and poisoned runs, until `deadline` or a forced stop."""
+        for runtime in self._runtimes:
+            runtime.maintenance.stop()  # or it would go on expiring runs
+        while any(runtime.context.announcements.unfinished for runtime in self._runtimes):
+            if time.monotonic() > deadline or self._requests.count > 1:
+                return
+            self._supervise()
+            time.sleep(_DRAIN_STEP_SECONDS)
 
     def _has_task_to_finish(self) -> bool:
         """Return whether a task runs that the default drain timeout must not interrupt."""

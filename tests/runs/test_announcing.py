@@ -2,6 +2,8 @@
 
 import logging
 import threading
+import time
+from types import SimpleNamespace
 
 import pytest
 from django.db import transaction
@@ -95,3 +97,32 @@ def test_a_cancel_is_announced_if_it_commits(heard, cancel):
     assert [(call["run_ids"], call["expired"], call["using"]) for call in heard] == [
         ([run_id], False, "default")
     ]
+
+
+@pytest.mark.parametrize("drain_timeout", [0, 600])
+def test_a_stopping_worker_sends_its_signals_in_time_or_says_how_many_it_drops(
+    monkeypatch, caplog, drain_timeout
+):
+    release, sent = threading.Event(), []
+
+    def receiver(run_ids, **_):
+        release.wait()
+        sent.extend(run_ids)
+
+    ids = [runs.enqueue(echo, tenant_id=tenant, expires=LONG_AGO) for tenant in "abcdef"]
+    worker = Worker(drain_timeout=drain_timeout)
+    runs_cancelled.connect(receiver)
+    try:
+        with running(worker):
+            until(
+                lambda: sum(each.context.announcements.unfinished for each in worker._runtimes) == 6,
+                "all expire",
+            )
+            # The receivers return only once the worker waits for them.
+            clock = SimpleNamespace(monotonic=time.monotonic, sleep=lambda _: release.set())
+            monkeypatch.setattr("tenantfair.worker.worker.time", clock)
+        assert set(sent) == (set(ids) if drain_timeout else set())
+        assert ("drops 6 signals" in caplog.text) == (not drain_timeout)
+    finally:
+        release.set()
+        runs_cancelled.disconnect(receiver)

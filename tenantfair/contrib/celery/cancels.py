@@ -7,7 +7,7 @@ transaction also enqueues a reminder, which a worker executes a minute later unl
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from functools import partial
 from typing import Final
@@ -24,7 +24,6 @@ from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.db import sqlstates
 from tenantfair.models import Run
 from tenantfair.runs.new import run_defaults
-from tenantfair.tenants import tenant
 
 REMINDER: Final = f"{OWN_TASKS}announce_cancelled"
 _DELAY: Final = timedelta(minutes=1)
@@ -38,7 +37,7 @@ def announce(cancelled: QuerySet[Run]) -> None:
     for pk in _of_project(cancelled).values_list("pk", flat=True):
         for tenant_id, args, state in cancelled.filter(pk=pk).values_list("tenant_id", "args", "state"):
             message = latest_message(args[0], state)
-            with tenant(tenant_id) if tenant_id else nullcontext():
+            with revoking.working_for(tenant_id):
                 # A poisoned task has been announced, and its chord must not count it twice.
                 if not (_has_other_backend() and loaded_app().AsyncResult(message.task_id).ready()):
                     revoking.announce(message)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import nullcontext
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
@@ -19,9 +19,10 @@ from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
+from tenantfair.runs import hooks
 from tenantfair.runs.manage import cancel_unannounced
 from tenantfair.runs.new import run_defaults
-from tenantfair.tenants import tenant
+from tenantfair.tenants import tenant_from
 
 # The signal that keeps a running task from starting again, after `retry()` or the death of its worker.
 SIGNAL: Final = "revoked"
@@ -49,10 +50,16 @@ def revoke(task_ids: Iterable[str], *, terminate: bool) -> None:
 
 def cancel(message: Message, tenant_id: str | None, alias: str, *, terminated: bool = False) -> None:
     """Cancel the message's run and announce that, or do neither."""
-    # The error callbacks of a chord belong to the task's tenant.
-    with transaction.atomic(using=alias), tenant(tenant_id) if tenant_id else nullcontext():
+    with transaction.atomic(using=alias), working_for(tenant_id):
         cancel_unannounced(message.run_id, using=alias)
         announce(message, terminated=terminated)
+
+
+@contextmanager
+def working_for(tenant_id: str | None) -> Iterator[None]:
+    """Give a task's tenant to the receivers of `task_revoked` and to the error callbacks of its chord."""
+    with hooks.working_for(tenant_id, task_named(PLACEHOLDER).backend), tenant_from(tenant_id):
+        yield
 
 
 def announce(message: Message, *, terminated: bool = False) -> None:

@@ -5,6 +5,7 @@ The tracer calls a task with its hooks and signals, stores its state, and sends 
 
 from __future__ import annotations
 
+import logging
 import socket
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -21,9 +22,20 @@ from kombu.utils.imports import symbol_by_name
 
 from tenantfair.contrib.celery import batches, current
 from tenantfair.contrib.celery.messages import Message
-from tenantfair.runs import backlog
+from tenantfair.runs import backlog, hooks
+from tenantfair.tenants import run_scope
 
 _MOST_CAUSES: Final = 32
+
+
+def _count_receivers_error(record: logging.LogRecord) -> bool:
+    if record.exc_info and run_scope() is not None:
+        hooks.count_error()
+    return True
+
+
+# The tracer drops what receivers raise, so Celery's log record is the only sign of it.
+logging.getLogger("celery.utils.dispatch.signal").addFilter(_count_receivers_error)
 
 
 class Traced(NamedTuple):

@@ -30,4 +30,4 @@ WHERE id = ANY (ARRAY (
     SELECT id FROM late
     WHERE batch_id IS NULL OR batch_id IN (SELECT DISTINCT batch_id FROM late ORDER BY batch_id LIMIT %(batches)s::integer)
 ))
-RETURNING run_id
+RETURNING run_id, tenant_id, backend

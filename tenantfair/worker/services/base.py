@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import threading
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
-from functools import partial
 from typing import ClassVar
 
-from tenantfair.runs import announcing
+from tenantfair.runs import announcing, hooks
 from tenantfair.telemetry import otel
 from tenantfair.worker.context import Context
 from tenantfair.worker.shared_connection import SharedConnection
@@ -88,9 +88,12 @@ class Service(ABC):
     def _turn(self) -> AbstractContextManager[None]:
         return self._shared.turn() if self._shared else nullcontext()
 
+    def _announce(self, send: Callable[[], object]) -> None:
+        self.context.announcements.start("announcements", hooks.reporting(kind=BaseException)(send))
+
     def _main(self) -> None:
         databases = self.context.databases
-        announcing.caller.set(partial(self.context.announcements.start, "announcements"))
+        announcing.caller.set(self._announce)
         try:
             # Each poll would otherwise be a trace. Attempts are traced, since they have their own context.
             with self.config.naming_database(), otel.uninstrumented():

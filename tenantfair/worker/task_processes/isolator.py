@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 from uuid import UUID
 
@@ -13,8 +14,9 @@ from tenantfair.core.task_options import options_of
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import UnknownTask
 from tenantfair.execution.resolve import find_task
-from tenantfair.runs import Abandoned, Crashed, Outcome, Released, isolating
+from tenantfair.runs import Abandoned, Crashed, Outcome, Released, hooks, isolating
 from tenantfair.runs.log_facts import run_facts
+from tenantfair.tenants import run_tenant
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
@@ -113,7 +115,8 @@ class Isolator:
         held.kill_child = lambda: None
         context.leases.note_absent(held)
         if (framework := frameworks.owner(lease.task_path)) is not None:
-            framework.on_delegated(lease.args, lease.state, lease.attempt)
+            with hooks.reporting(partial(run_facts, lease)), run_tenant(lease.tenant_id):
+                framework.on_delegated(lease.args, lease.state, lease.attempt)
 
         def gives_up() -> bool:
             return monitor.draining.is_set() or monitor.lost.is_set() or monitor.control.is_abandoned

@@ -252,6 +252,17 @@ FILES = {
                 found["drained"] = [drain()[0].result, connection.schema_name]
             return found | {"heard": sorted(heard)}
 
+        def cancel_in_acme():
+            from tenantfair.signals import runs_cancelled
+
+            heard = []
+            runs_cancelled.connect(lambda **_: heard.append(connection.schema_name), weak=False)
+            for tenant in ("acme", runs.TENANTLESS, "globex"):
+                runs.enqueue(tasks.where, tenant_id=tenant, unique_key="cancelled")
+            with schema_context("acme"):
+                runs.cancel_many(unique_key="cancelled")
+                return [heard, connection.schema_name]
+
         def with_one_connection():
             settings.DATABASES["default"]["CONN_MAX_AGE"] = None
             settings.TENANT_LIMIT_SET_CALLS = True
@@ -381,6 +392,10 @@ def test_a_tenant_is_created_and_migrated_back_inside_a_transaction(project):
         "problems": [],
         "rolled back": [],
     }
+
+
+def test_a_cancel_is_announced_in_each_runs_schema(project):
+    assert project.evaluate("cancel_in_acme") == [["acme", "public", "globex"], "acme"]
 
 
 def test_a_tenant_is_created_in_a_test_case(project):

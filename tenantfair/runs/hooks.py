@@ -1,0 +1,85 @@
+"""Calls the project's code about a run: with the run's tenant, and with each error logged and counted."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from typing import Any, TypeAlias
+
+from django.dispatch import Signal
+
+from tenantfair import metrics
+from tenantfair.compat import task_backends
+from tenantfair.core.errors import bounded
+from tenantfair.db.tenant_schemas import schema_restored, tenant_connection
+from tenantfair.telemetry.logs import log_safely
+from tenantfair.tenants import TENANTLESS, run_tenant, tenant_from, tenant_text
+
+logger = logging.getLogger("tenantfair.execution")
+
+# Returns the attributes of the log record. It is called only after an error.
+Facts: TypeAlias = Callable[[], Mapping[str, Any]]
+
+
+def count_error() -> None:
+    """Count an error of the project's code that is logged elsewhere."""
+    metrics.increment("tenantfair_worker_events_total", event="hook_error")
+
+
+def report(error: BaseException, facts: Facts = dict, log: logging.Logger = logger) -> None:
+    """Log and count an error of a receiver or a hook."""
+    count_error()
+    extra = {"event": "receiver_left", **facts()}
+    subject = f"Run {extra['run_id']}: a" if "run_id" in extra else "A"
+    message = "%s signal receiver or a hook has raised an exception"
+    log_safely(log, logging.ERROR, message, subject, exc_info=bounded(error), extra=extra)
+
+
+@contextmanager
+def reporting(
+    facts: Facts = dict, kind: type[BaseException] = Exception, log: logging.Logger = logger
+) -> Iterator[None]:
+    """Report an error of this `kind` instead of raising it."""
+    try:
+        yield
+    except kind as error:
+        report(error, facts, log)
+
+
+def send(signal: Signal, sender: object, facts: Facts = dict, /, **arguments: Any) -> None:
+    """Send `signal` to all its receivers, and report each `Exception` that they raise."""
+    for _, answer in signal.send_robust(sender, **arguments):
+        if isinstance(answer, Exception):
+            report(answer, facts)
+
+
+def attempt_context(backend: object, tenant_id: str | None) -> AbstractContextManager[None]:
+    """Return the backend's context. A run's alias may belong to a backend of another package on this host."""
+    return backend.attempt_context(tenant_id) if hasattr(backend, "attempt_context") else nullcontext()
+
+
+@contextmanager
+def working_for(tenant_id: str | None, backend_alias: str, *, has_caller: bool = True) -> Iterator[None]:
+    """Run the block with a run's tenant and in its backend's context, whose errors are only reported.
+
+    So the runs of a tenant whose schema is gone can still be cancelled. With `has_caller`, the context is not
+    entered if the caller is in it, because leaving it may reset what the caller has set up.
+    """
+    is_entered = has_caller and _is_callers(tenant_id, backend_alias)
+    with run_tenant(tenant_id), schema_restored(), ExitStack() as stack:
+        if not is_entered and backend_alias in task_backends:
+            with reporting():
+                stack.enter_context(attempt_context(task_backends[backend_alias], tenant_id))
+        yield
+        with reporting():
+            stack.close()
+
+
+def _is_callers(tenant_id: str | None, backend_alias: str) -> bool:
+    # The project's function may raise outside a request. `tenant()` enters no schema, so it does not count.
+    with suppress(Exception), nullcontext() if tenant_connection() is None else tenant_from(None):
+        backend: Any = task_backends[backend_alias]
+        own = backend.default_tenant()
+        return tenant_id == (None if own in (None, TENANTLESS) else tenant_text(own))
+    return False

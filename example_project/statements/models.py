@@ -32,6 +32,7 @@ class Import(models.Model):
     booked_at = models.DateTimeField(null=True, blank=True)
     transaction_count = models.PositiveIntegerField(default=0)
     problem = models.CharField(max_length=200, blank=True)
+    stopped_as = models.CharField(max_length=20, blank=True, editable=False)
 
     class Meta:
         ordering = ["-id"]
@@ -43,7 +44,7 @@ class Import(models.Model):
     def outcome(self) -> str:
         """What became of the file; empty until its booking has ended."""
         if self.booked_at is None:
-            return ""
+            return self.stopped_as
         return f"refused, {self.problem}" if self.problem else f"{self.transaction_count} transactions booked"
 
 

@@ -1,4 +1,4 @@
-"""The work that is done in the background: the parts of a statement, and the two ways in which it ends."""
+"""The work that is done in the background: the parts of a statement, and the ways in which it ends."""
 
 from functools import lru_cache
 
@@ -7,7 +7,7 @@ from django.utils import timezone
 
 from example_project.statements.csvfile import BadStatement, read_statement
 from example_project.statements.models import Import, Transaction
-from tenantfair import task
+from tenantfair import RunContext, task
 from tenantfair.exceptions import DoNotRetry
 
 LINES_PER_PART = 500
@@ -15,7 +15,14 @@ LINES_PER_PART = 500
 _read_statement = lru_cache(maxsize=4)(read_statement)
 
 
-@task(timeout=60)
+@task(takes_context=True)
+def note_end(context: RunContext, import_id: int, start: int = 0) -> None:
+    """Note that a booking has stopped. The batch runs nothing more after a cancel or a poisoned run."""
+    if context.ended.state in {"cancelled", "poisoned"}:
+        Import.objects.filter(pk=import_id).update(stopped_as=context.ended.state)
+
+
+@task(timeout=60, on_end=note_end)
 def book_part(import_id: int, start: int) -> None:
     """Book the lines from `start` on. Each part checks the whole file, so a bad line books nothing.
 
@@ -41,7 +48,7 @@ def book_part(import_id: int, start: int) -> None:
     )
 
 
-@task
+@task(on_end=note_end)
 def close_import(import_id: int) -> None:
     """Count the transactions and tell the customer. It runs after the last part, if all have completed."""
     statement = Import.objects.select_related("customer").get(pk=import_id)
@@ -50,7 +57,7 @@ def close_import(import_id: int) -> None:
     _conclude(statement)
 
 
-@task
+@task(on_end=note_end)
 def refuse_import(import_id: int) -> None:
     """Tell the customer what is wrong. It runs after the last part, if one has failed permanently."""
     statement = Import.objects.select_related("customer").get(pk=import_id)

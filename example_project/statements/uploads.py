@@ -28,7 +28,8 @@ def book(statement: Import) -> None:
         then=[NewRun.of(close_import, statement.pk)],
         on_failure=NewRun.of(refuse_import, statement.pk),
     )
-    statement.save(update_fields=["work_id"])
+    statement.stopped_as = ""
+    statement.save(update_fields=["work_id", "stopped_as"])
 
 
 def status_of(statement: Import) -> runs.Status | None:

@@ -2,7 +2,7 @@
 
 from django.urls import path
 
-from example_project.statements.views import Customers, Imports, Upload, progress
+from example_project.statements.views import Customers, Imports, Upload, cancel, progress
 
 app_name = "statements"
 urlpatterns = [
@@ -10,4 +10,5 @@ urlpatterns = [
     path("customers/<slug:slug>/", Imports.as_view(), name="customer"),
     path("customers/<slug:slug>/upload/", Upload.as_view(), name="upload"),
     path("customers/<slug:slug>/imports/<int:pk>/progress/", progress, name="progress"),
+    path("customers/<slug:slug>/imports/<int:pk>/cancel/", cancel, name="cancel"),
 ]

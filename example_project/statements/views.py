@@ -7,11 +7,13 @@ from django.db.models import Count, Q, QuerySet
 from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.shortcuts import get_object_or_404, redirect
 from django.utils.functional import cached_property
+from django.views.decorators.http import require_POST
 from django.views.generic import FormView, ListView
 
 from example_project.statements.forms import UploadForm
 from example_project.statements.models import Customer, Import
 from example_project.statements.uploads import status_of, submit
+from tenantfair import runs
 
 
 class Customers(ListView):
@@ -48,11 +50,20 @@ def progress(request: HttpRequest, slug: str, pk: int) -> JsonResponse:
     imports = Import.objects.select_related("customer").defer("content")
     statement = get_object_or_404(imports, customer__slug=slug, pk=pk)
     status = status_of(statement)
-    if status is None or status.state == "cancelled":
+    if status is None:
         return JsonResponse({"outcome": statement.outcome or "not booked"})
     return JsonResponse(
         {"state": status.state, "done": status.done, "total": status.total, "outcome": statement.outcome}
     )
+
+
+@require_POST
+def cancel(request: HttpRequest, slug: str, pk: int) -> HttpResponse:
+    """Stop the booking of one import. The parts that are booked stay."""
+    statement = get_object_or_404(Import.objects.defer("content"), customer__slug=slug, pk=pk)
+    if statement.work_id and (status := status_of(statement)) and not status.has_ended:
+        runs.cancel_batch(statement.work_id, tenant_id=slug)
+    return redirect("statements:customer", slug)
 
 
 class Upload(FormView):

@@ -10,8 +10,10 @@ from django.db.models import Max
 from django.utils import timezone
 
 from tenantfair import policy, runs
+from tenantfair.db import Database
 from tenantfair.models import PeriodicTask, Run
-from tests.long.bystander.tasks import debounced, misbehave, overrun, pausable, work
+from tenantfair.runs.expiring import expire_in_batches
+from tests.long.bystander.tasks import debounced, misbehave, overrun, pausable, watched, work
 from tests.support.db.rows import result
 from tests.support.db.threads import in_django_thread
 
@@ -157,6 +159,24 @@ def lets_runs_expire(scene):
     late = Run.objects.exclude(expires_at=None)
     scene.until(lambda: not late.filter(finished_at=None).exists(), "all have expired")
     assert last(of("paused"), "finished_at") < last(of(NEIGHBOUR), "finished_at")
+
+
+@row
+def lets_runs_with_on_end_expire(scene):
+    def told(tenant):
+        return of(tenant).exclude(ended=None)
+
+    flood(scene.size, watched, scene.never, run_after="2d", expires="1d")
+    runs.enqueue(watched, tenant_id="later", run_after="2d")
+    # One commit, so that the other tenant's end is recorded behind all of them.
+    with transaction.atomic():
+        assert sum(expire_in_batches(Database("default"), timezone.now() + timedelta(days=4))) == scene.size
+        runs.cancel_many(tenant_id="later")
+    scene.until(told("later").filter(status="completed").exists, "the later end is told")
+    scene.until(lambda: told(NEIGHBOUR).count() == scene.size, "all ends are runs")
+    assert last(told("later"), "pk") < last(told(NEIGHBOUR), "pk")
+    runs.enqueue(watched, tenant_id=BYSTANDER)
+    scene.until(told(BYSTANDER).exists, "the bystander's end is a run")
 
 
 @row

@@ -27,6 +27,11 @@ def pausable(context, gate=None):
     work.call(context, gate)
 
 
+@task(takes_context=True, on_end=work)
+def watched(context, gate=None):
+    work.call(context, gate)
+
+
 @task(takes_context=True, unique_key=lambda key, gate=None: key, debounce=0.01)
 def debounced(context, key, gate=None):
     work.call(context, gate)

@@ -69,7 +69,8 @@ class History:
         self._lines = grouped(ordered, lambda line: line.event)
         self._edits = grouped(self.lines("set"), lambda line: (line.option, line.subject))
         # By run, when the driver began to cancel it.
-        self.cancels = {run: line.began for line in reversed(self.lines("cancel")) for run in line.runs}
+        cancels = [*self.lines("cancel"), *self.lines("may cancel")]
+        self.cancels = {run: line.began for line in reversed(cancels) for run in line.runs}
         self.executions = sorted(self._read_executions(), key=lambda one: one.claimed)
         self.runs = grouped(self.executions, lambda one: one.run)
         stops = self.lines("disturbance", kind="stop")

@@ -69,6 +69,15 @@ def in_order(place, started, ended):
     return ran(str(place), started, ended, "in_order", facts={"key": "k", "round_number": 0, "place": place})
 
 
+def marked(*states):
+    """Return one run of the `on_end` task for each state."""
+    return [
+        each
+        for number, state in enumerate(states)
+        for each in ran(f"m{number}", 3 + number, 4 + number, "mark", facts={"of": "a", "state": state})
+    ]
+
+
 def ticked(schedules, when, name=""):
     """Return the executions of one tick, for each source and tenant."""
     return [
@@ -100,6 +109,7 @@ REPEAT = ran("a", 1, 2) + ran("a", 5, 6)
 CUT_OFF = ran("a", 1, None) + ran("a", 5, 6)
 GROUP = edit("cap", 1, 0, subject="default-group") + edit("parent", "default-group", 0)
 SHARED = ran("a", 1, 9, queue="service") + ran("b", 1, 9, queue="service", tenant="other")
+TWO_ENDS = line("stored end", 1, run="a", state="failed") + line("stored end", 2, run="a", state="completed")
 KEY = {"key": 1}
 STAGED = {"task": "staged", "facts": {"name": "b", "after": {"a": "returned"}}}
 STAGE = ran("b", 3, 4, **STAGED)
@@ -107,6 +117,10 @@ LABELLED = ran("a", 1, 2, facts={"label": "first"}) + ran("a", 5, 8, facts={"lab
 
 # The rule, the lines that both histories have, those of the sound one, and those of the forged one.
 CASES = [
+    *(
+        ("every_row_ends_in_its_runs_final_state", TWO_ENDS, marked("failed", "completed"), marked(*forged))
+        for forged in (["failed"], ["completed", "failed"], ["failed", "completed", "completed"])
+    ),
     ("no_run_is_lost", enqueued("a"), ran("a", 1, 2), []),
     ("no_run_is_lost", enqueued("a") + ran("a", 1, None), line("cancel", began=1, runs=["a"]), []),
     ("no_run_is_lost", enqueued("a") + ran("a", 1, 2, outcome="raised"), left("failed"), []),

@@ -20,9 +20,12 @@ from tenantfair.policy.pause_ends import ACTOR
 from tenantfair.policy.tenants import UNCHANGED, Unchanged, pause_end
 from tenantfair.quantities import shown
 from tenantfair.telemetry.logs import EventLog
+from tenantfair.tenants import run_scope
 
 log = EventLog(logging.getLogger("tenantfair.policy"))
 
+# `tenantfair_is_repeated_pause` knows this name.
+_TASK_ACTOR: Final = "a task"
 OLD_WORKERS: Final = (
     "Workers older than 0.4.0 are running: %d. They can start runs of a limited queue closer together than"
     " its rate allows, and do not end a queue's pause. Upgrade them."
@@ -87,7 +90,9 @@ def pause_queue(
             "queue_pause_ends": _without_empty(row.queue_pause_ends | {name: later}),
         }
 
-    return edit_policy(columns, expected_version, using)
+    is_routine = end is not None and run_scope() is not None and audit.current_actor() is None
+    with audit.acting_as_given(_TASK_ACTOR if is_routine else None):
+        return edit_policy(columns, expected_version, using)
 
 
 def resume_queue(

@@ -96,6 +96,19 @@ WORD_EXPRESSION: Final = Case(
 )
 
 
+Awaited = Literal["retry", "signal", "key", "time"]
+# What keeps a run from being due. `Run.awaits_key` and `Run.awaits_signal` say the same of a loaded row.
+AWAITED_EXPRESSION: Final = Case(
+    When(IS_WAITING & Q(serial_key__isnull=False, key_held_since__isnull=True), then=Value("key")),
+    When(IS_WAITING, then=Value("signal")),
+    When(Q(wake_at__isnull=True) | Q(wake_at__lte=DatabaseClock()), then=None),
+    When(wake_at=F("wait_until"), then=Value("signal")),
+    When(IS_RETRYING, then=Value("retry")),
+    default=Value("time"),
+    output_field=CharField(),
+)
+
+
 def states_named(name: str) -> tuple[State, ...]:
     """Return the states of the runs that a filter selects. `name` is a state or a key of `GROUPS`."""
     return GROUPS.get(name, (cast(State, name),))

@@ -32,7 +32,7 @@ from tenantfair.runs.explaining import explain
 from tenantfair.runs.explanation import Explanation
 from tenantfair.runs.outcomes import UNSET
 from tenantfair.runs.owners import Owner, scope_of
-from tenantfair.runs.states import IS_CLAIMED, STATE_EXPRESSION, State
+from tenantfair.runs.states import AWAITED_EXPRESSION, IS_CLAIMED, STATE_EXPRESSION, Awaited, State
 from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
 
 _FIRST_PAUSE: Final = 0.01
@@ -46,7 +46,8 @@ class Status:
     """How far a run or a batch is. It has no payloads, and its `repr` omits the message.
 
     A run has the progress of its running attempt, or with `KEEP_PROGRESS` the last one. A batch
-    has the number of its finished members, and of all its members so far.
+    has the number of its finished members, and of all its members so far. `waits_for` says why a run is
+    `scheduled` or `waiting`, and doesn't count in comparisons.
     """
 
     id: UUID
@@ -54,6 +55,7 @@ class Status:
     done: int = 0
     total: int | None = None
     message: str = field(default="", repr=False)
+    waits_for: Awaited | None = field(default=None, compare=False)
 
     @property
     def has_ended(self) -> bool:
@@ -249,15 +251,21 @@ class _Found(NamedTuple):
 
 
 def _find_run(database: Database, run_id: UUID) -> _Found | None:
-    columns = ("scope_key", "claim_token", "moving_to", STATE_EXPRESSION, progress.last_report())
-    row = Run.objects.using(database.alias).filter(run_id=run_id).values_list(*columns).first()
+    columns = ("scope_key", "claim_token", "moving_to", STATE_EXPRESSION, AWAITED_EXPRESSION)
+    row = (
+        Run.objects.using(database.alias)
+        .filter(run_id=run_id)
+        .values_list(*columns, progress.last_report())
+        .first()
+    )
     if row is None:
         return None
-    scope_key, claim_token, moving_to, state, report = row
+    scope_key, claim_token, moving_to, state, awaited, report = row
     # A task sees its own report at once. In `testing.drain()`, no worker stores it.
     if (meter := progress.current_meter()) and meter.latest and meter.claim_token == claim_token:
         report = {"done": meter.latest.done, "total": meter.latest.total, "message": meter.latest.message}
-    return _Found(Status(id=run_id, state=state, **report or {}), scope_key, moving_to is not None)
+    found = Status(id=run_id, state=state, waits_for=awaited, **report or {})
+    return _Found(found, scope_key, moving_to is not None)
 
 
 def _find_batch(database: Database, batch_id: UUID) -> _Found | None:

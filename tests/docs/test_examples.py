@@ -12,28 +12,28 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from copy import deepcopy
-from datetime import datetime, timedelta
 from pathlib import Path
 from types import ModuleType
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import django
 import pytest
+from django.apps import apps
 from django.conf import settings
 from django.contrib import admin
 from django.core.management import call_command, get_commands, load_command_class
 from django.db import connection
 from django.test import Client, override_settings
 from django.urls import reverse
-from django.utils import timezone
 from django.utils.module_loading import import_string
 
 from tenantfair import frameworks, policy, runs
 from tenantfair.checks import check_settings
 from tenantfair.compat import task_backends
-from tenantfair.exceptions import DatabasesUnavailable, RunNotFound
-from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run
+from tenantfair.db import Database
+from tenantfair.exceptions import RunNotFound
+from tenantfair.models import Batch, Partition, PeriodicTask, Run
 from tenantfair.monitoring import prometheus, read
 from tenantfair.periodic.by_hand import fire_row
 from tenantfair.testing import drain
@@ -82,11 +82,22 @@ class Page:
             exec(code, vars(self.main))
         elif block.file[0].endswith("settings.py"):
             self.settings(code)
+        elif block.file[0] == "shop/models.py":
+            self.models(code, sys.modules["shop.models"] if block.file[1] else self.module("shop.models"))
         else:
             module = self.module(block.file[0].removesuffix(".py").replace("/", "."))
             if block.file[0].endswith("urls.py"):
                 vars(module)["urlpatterns"] = []
             exec(code, vars(module))
+
+    def models(self, code: Any, module: ModuleType) -> None:
+        """Define models without an installed app, and give them tables until the page ends."""
+        with patch.object(apps, "get_containing_app_config", return_value=Mock(label="shop")):
+            exec(code, vars(module))
+        for model in apps.all_models.pop("shop").values():
+            with connection.schema_editor() as editor:
+                editor.create_model(model)
+            self.stack.callback(Database("default").raw, f"DROP TABLE {model._meta.db_table}")
 
     def settings(self, code: Any) -> None:
         """Put a page's settings in force for the rest of it."""
@@ -182,43 +193,6 @@ def test_the_examples_of_a_page_work(page: Path, monkeypatch: pytest.MonkeyPatch
 def test_a_block_that_is_not_run_says_why(page: Path) -> None:
     for block in blocks(page):
         assert block.is_run or re.fullmatch(r"no-test: \w.{15,}", block.note or ""), block.where
-
-
-@pytest.mark.django_db
-@pytest.mark.parametrize(
-    ("header", "seconds"), [("600", 600), ("0", 1), ("Fri, 01 Jan 2100 00:00:00 GMT", 30)]
-)
-@pytest.mark.parametrize("is_one_down", [False, True])
-def test_the_recipe_for_a_shared_limit_obeys_retry_after(
-    header: str, seconds: int, is_one_down: bool
-) -> None:
-    def pause_queue(name, until):
-        policy.pause_queue(name, until=until)
-        if is_one_down:
-            raise DatabasesUnavailable(["east"], ["default"])
-
-    page = DOCS / "sharing/limits.md"
-    with ExitStack() as stack:
-        running = Page(page, stack)
-        for block in blocks(page):
-            if block.file and '"llm"' in block.text:
-                running.run(block)
-        recipe = vars(sys.modules["shop.summaries"])
-        answers = [
-            Mock(status_code=429, headers={"Retry-After": header}),
-            Mock(status_code=200, text="short"),
-        ]
-        recipe.update(call_model=Mock(side_effect=answers), policy=Mock(pause_queue=pause_queue))
-        run_id = runs.enqueue(recipe["summarize"], args=["long"], tenant_id="acme")
-
-        began = timezone.now()
-        drain()
-        end = AuditEntry.objects.filter(after__queue_pause_ends__has_key="llm").latest("pk").after
-        paused_at = datetime.fromisoformat(end["queue_pause_ends"]["llm"]) - timedelta(seconds=seconds)
-        assert began <= paused_at <= timezone.now()
-        drain(now="11m")
-
-    assert (runs.get(run_id).result, runs.get(run_id).failures) == ("short", 0)
 
 
 @pytest.mark.django_db

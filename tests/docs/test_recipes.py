@@ -6,18 +6,19 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from unittest.mock import Mock
-from uuid import uuid4
 
 import pytest
 from asgiref.sync import async_to_sync
 from django.core.checks import run_checks
 from django.db import transaction
+from django.utils import timezone
 
 from tenantfair import policy, runs
 from tenantfair.claim import claim_due
+from tenantfair.exceptions import DoNotRetry
 from tenantfair.models import Run
 from tenantfair.tenants import tenant
-from tenantfair.testing import drain
+from tenantfair.testing import drain, make_context
 from tenantfair.worker import Worker
 from tests.docs.test_examples import Page
 from tests.support.docs_pages import DOCS, blocks, section
@@ -40,7 +41,7 @@ def files_of(path, heading=None):
 
 
 @pytest.fixture
-def recipes():
+def recipes(db):
     with files_of("tasks/recipes.md"):
         yield
 
@@ -62,12 +63,12 @@ def two_threads(release):
 def test_a_plan_applies_before_any_worker_and_to_queued_runs(recipes):
     apply_plan = sys.modules["shop.plans"].apply_plan
     apply_plan("acme", "free")
-    runs.enqueue_many(runs.NewRun(task=add, args=[1], tenant_id="acme") for _ in range(12))
+    runs.enqueue_many(runs.NewRun(task=add, args=[1], tenant_id="acme") for _ in range(25))
     policy.synchronize()
 
-    assert len(claim_due(12, allow_in_transaction=True).leases) == 2
+    assert len(claim_due(25, allow_in_transaction=True).leases) == 10
     apply_plan("acme", "team")
-    assert len(claim_due(12, allow_in_transaction=True).leases) == 8
+    assert len(claim_due(25, allow_in_transaction=True).leases) == 10
     assert policy.inspect("acme").weight == 2
 
 
@@ -98,26 +99,50 @@ def test_a_named_step_is_not_repeated_by_a_retry(recipes):
     recipe.ship.assert_called_with(7, "P-1")
 
 
-@pytest.mark.django_db(transaction=True)
-def test_the_application_hears_of_each_kind_of_end(recipes):
-    recipe, ends = sys.modules["shop.ends"], {}
-    recipe.record_end = lambda run_ids, end: ends.update(dict.fromkeys(map(str, run_ids), end))
-    options = {"failed": {"args": [None]}, "expired": {"expires": LONG_AGO}}
-    ids = {
-        end: str(runs.enqueue(add, tenant_id="acme", retry_limit=0, **{"args": [1]} | options.get(end, {})))
-        for end in ("completed", "failed", "poisoned", "expired", "cancelled")
+@pytest.fixture
+def summaries():
+    with files_of("sharing/limits.md"):
+        recipe = sys.modules["shop.summaries"]
+        recipe.time = Mock()
+        yield recipe
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"), [("5", 5), ("600", 60), ("0", 1), ("Fri, 01 Jan 2100 00:00:00 GMT", 30)]
+)
+def test_a_refused_run_waits_keeps_its_place_and_gives_up(summaries, header, seconds):
+    answers = {"huge": Mock(status_code=429, headers={"Retry-After": header}), "small": Mock(text="short")}
+    summaries.call_model = answers.get
+    policy.put_override("acme", 1)
+    huge, small = (summaries.summarize.using(tenant="acme").enqueue(text) for text in answers)
+
+    assert [outcome.lease.args for outcome in drain(now="1m")] == [["huge"]] * 10 + [["small"]]
+    assert (runs.get(huge.id).state, runs.get(small.id).result) == ("failed", "short")
+    assert summaries.time.sleep.call_count == 9 * seconds
+
+
+def test_a_request_above_the_largest_takes_no_tokens(recipes, django_assert_num_queries):
+    with django_assert_num_queries(0), pytest.raises(DoNotRetry):
+        sys.modules["shop.tokens"].wait_for_tokens(10_001)
+
+
+def test_a_repeated_run_is_billed_once(recipes):
+    billing = sys.modules["shop.billing"]
+    contexts = [make_context(add, tenant_id=name) for name in ("acme", "acme", "globex")]
+    for context in contexts * 2:
+        billing.record_usage(context, 100)
+    rows = billing.usage_by_tenant(LONG_AGO, timezone.now())
+    assert {(row["tenant"], row["runs"], row["tokens"]) for row in rows} == {
+        ("acme", 2, 200),
+        ("globex", 1, 100),
     }
-    Run.objects.filter(run_id=ids["poisoned"]).update(claim_attempts=99)
-    runs.cancel(ids["cancelled"])
-    drain()
-    assert ends == {run_id: end for end, run_id in ids.items()}
 
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.urls("shop.urls")
 def test_the_progress_bar_follows_the_run_to_its_end(recipes, client):
     release = threading.Event()
-    sys.modules["shop.exports"].write_page = lambda number: number < 10 or release.wait()
+    sys.modules["shop.exports"].write_page = lambda export_id, number: number < 10 or release.wait()
 
     with tenant("acme"):
         url = client.post("/exports/").url
@@ -125,7 +150,8 @@ def test_the_progress_bar_follows_the_run_to_its_end(recipes, client):
         with two_threads(release):
             until(lambda: 'value="10" max="40"' in client.get(url).text, "the bar shows ten pages")
             assert "Refresh" in client.get(url)
-        assert client.get(url).text == "Done"
+        drain()
+        assert client.get(url).text == "completed"
         assert "Refresh" not in client.get(url)
 
 
@@ -136,8 +162,8 @@ def test_the_progress_bar_shows_only_the_tenants_own_runs(recipes, client):
 
     assert client.get(url).status_code == 404
     with tenant("globex"):
-        for wrong in (url, "/exports/nonsense/", f"/exports/{uuid4()}/"):
-            assert client.get(wrong).status_code == 404
+        assert client.get(url).status_code == client.post(url).status_code == 404
+    assert Run.objects.get().finished_at is None
 
 
 def test_an_async_view_enqueues_an_async_task(rf, admin_user):

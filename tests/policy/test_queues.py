@@ -8,8 +8,9 @@ from io import StringIO
 import pytest
 from django.core import checks
 from django.core.management import call_command
+from django.db.models import F
 
-from tenantfair import doctor, monitoring, policy, runs
+from tenantfair import audit, doctor, monitoring, policy, runs, task
 from tenantfair.exceptions import InactiveEngine, InvalidOption, StaleVersion
 from tenantfair.models import AuditEntry, Policy, Run
 from tenantfair.monitoring import pacing
@@ -208,3 +209,26 @@ def test_between_two_runs_the_shared_limit_is_still_the_reason(initialised, opti
     why = pacing.explain_tenant("b", using="default")
 
     assert (why.reason, why.limited_by) == (reason, "queue_limit")
+
+
+@task
+def throttled():
+    for name in ("q", "r", "q"):
+        policy.pause_queue(name, until="1m" if name == "q" else "2m")
+
+
+def test_the_history_has_one_pause_of_tasks_an_hour_and_every_pause_of_an_operator(initialised):
+    def recorded(pause=lambda: throttled.using(tenant="acme").enqueue()):
+        before = list(AuditEntry.objects.values_list("pk", flat=True))
+        pause()
+        drain(now="5m")
+        assert not policy.get_default().paused_queues
+        return set(AuditEntry.objects.exclude(pk__in=before).values_list("actor", flat=True))
+
+    assert [recorded() for _ in range(3)] == [{"a task", "timer"}, set(), set()]
+    AuditEntry.objects.update(at=F("at") - timedelta(hours=1))
+    assert recorded() == {"a task", "timer"}
+    for _ in range(2):
+        with audit.acting_as("ada"):
+            assert recorded(lambda: policy.pause_queue("q", until="1m")) == {"ada", "timer"}
+    assert recorded() == {"a task", "timer"}

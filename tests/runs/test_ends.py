@@ -55,8 +55,9 @@ def _policy():
 
 
 def claim_one():
-    (lease,) = claim_due(10).leases
-    return lease
+    granted = claim_due(10).leases
+    assert len(granted) == 1
+    return granted[0]
 
 
 def poison(run_id):

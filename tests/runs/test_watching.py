@@ -14,13 +14,16 @@ from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
 from tenantfair import policy, runs, testing
+from tenantfair.claim import claim_due
 from tenantfair.compat import task
 from tenantfair.exceptions import InvalidRun, InvalidTenant, RunNotFound, WaitRefused, WaitTimeout
 from tenantfair.models import Batch, Progress, Run
 from tenantfair.runs import Status, watching
+from tests.runs.test_follow_ups import ERROR
 from tests.support.db.many_databases import down
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import claim, policy_in_force, run_in
+from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db
 committed = pytest.mark.django_db(transaction=True)
@@ -281,3 +284,26 @@ def test_a_database_that_is_down_hides_nothing_on_another(east):
     with down("default"):
         assert runs.status(batch.pk, tenant_id="east").state == "open"
         assert runs.status(run_id, tenant_id="east").state == "queued"
+
+
+@pytest.mark.parametrize(
+    ("outcome", "expected"),
+    [
+        (lambda lease: runs.Retry(lease, ERROR, timedelta(hours=1)), ("scheduled", "retry")),
+        (lambda lease: runs.Retry(lease, ERROR, timedelta(0)), ("queued", None)),
+        (lambda lease: runs.Snoozed(lease, delay=timedelta(hours=1)), ("scheduled", "time")),
+        (lambda lease: runs.Waiting(lease, delay=timedelta(hours=1)), ("scheduled", "signal")),
+        (runs.Waiting, ("waiting", "signal")),
+    ],
+)
+def test_a_status_says_what_a_run_waits_for(outcome, expected):
+    def standing(run_id):
+        status = runs.status(run_id, tenant_id="acme")
+        return status.state, status.waits_for
+
+    policy.synchronize()
+    first, second = (runs.enqueue(echo, tenant_id="acme", serial_key="k") for _ in range(2))
+    (lease,) = claim_due(2, allow_in_transaction=True).leases
+    assert standing(first) == ("claimed", None)
+    runs.finish([outcome(lease)])
+    assert (standing(first), standing(second)) == (expected, ("waiting", "key"))

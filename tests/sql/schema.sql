@@ -1136,6 +1136,12 @@ CREATE FUNCTION tenantfair_is_full(p_scope text, p_policy tenantfair_policy, p_n
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_is_repeated_pause(p_field text, p_old jsonb, p_new jsonb)
+    RETURNS boolean
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_is_unlisted(p_scope text,
         p_until timestamp with time zone,
         p_policy tenantfair_policy,

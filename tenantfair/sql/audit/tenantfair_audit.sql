@@ -24,10 +24,43 @@ BEGIN
         pg_catalog.jsonb_object_agg(field, c_old -> field), pg_catalog.jsonb_object_agg(field, c_new -> field)
     FROM pg_catalog.unnest(TG_ARGV[1:]) AS field
     WHERE c_old ->> field IS DISTINCT FROM c_new ->> field
+        AND NOT tenantfair_is_repeated_pause(field, c_old, c_new)
     HAVING count(*) > 0;
     RETURN NULL;
 END
 $tenantfair_audit$;
+
+-- Whether a change of the policy only repeats what the history says. Tasks may pause a queue every few seconds, so one of
+-- their timed pauses is recorded each hour, and the timer's end of a pause only if the history shows that pause.
+CREATE OR REPLACE FUNCTION tenantfair_is_repeated_pause(p_field text, p_old jsonb, p_new jsonb)
+    RETURNS boolean
+    LANGUAGE plpgsql
+    STABLE
+    SET search_path FROM CURRENT
+AS $tenantfair_is_repeated_pause$
+DECLARE
+    c_actor CONSTANT text := tenantfair_actor();
+    c_old   CONSTANT jsonb := p_old -> 'queue_pause_ends'::text;
+    c_new   CONSTANT jsonb := p_new -> 'queue_pause_ends'::text;
+    v_queues text[];
+BEGIN
+    IF p_field NOT IN ('paused_queues', 'queue_pause_ends') OR c_actor NOT IN ('a task', 'timer') OR c_old = c_new THEN
+        RETURN false;
+    END IF;
+    v_queues := ARRAY (SELECT name FROM jsonb_object_keys(c_old || c_new) AS name WHERE c_old -> name IS DISTINCT FROM c_new -> name);
+    RETURN (
+        SELECT CASE c_actor
+            WHEN 'timer' THEN NOT after -> p_field ?| v_queues
+            ELSE actor = c_actor AND at > statement_timestamp() - interval '1 hour'
+        END
+        FROM tenantfair_auditentry
+        WHERE scope_key IS NULL AND at > statement_timestamp() - interval '1 day' AND after ? p_field
+            AND (c_actor = 'timer' OR actor <> 'timer' AND after -> p_field ?& v_queues)
+        ORDER BY at DESC
+        LIMIT 1
+    ) IS TRUE;
+END
+$tenantfair_is_repeated_pause$;
 
 CREATE OR REPLACE TRIGGER tenantfair_policy_audit
     AFTER UPDATE OF

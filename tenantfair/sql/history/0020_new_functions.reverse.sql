@@ -4,6 +4,8 @@ DROP FUNCTION tenantfair_absorbed_ids;
 
 DROP FUNCTION tenantfair_follow_up_on;
 
+DROP FUNCTION tenantfair_is_repeated_pause;
+
 DROP FUNCTION tenantfair_keep_order;
 
 DROP FUNCTION tenantfair_nudged;

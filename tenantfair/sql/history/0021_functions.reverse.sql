@@ -1,5 +1,31 @@
 -- Written by `make sql`; do not edit.
 
+CREATE OR REPLACE FUNCTION tenantfair_audit()
+    RETURNS trigger
+    LANGUAGE plpgsql
+    SECURITY DEFINER
+    SET search_path FROM CURRENT
+AS $tenantfair_audit$
+DECLARE
+    -- A new tenant is compared with the defaults.
+    c_old CONSTANT jsonb := coalesce(pg_catalog.to_jsonb(OLD), '{"weight": 1, "paused": false}');
+    c_new CONSTANT jsonb := pg_catalog.to_jsonb(NEW);
+BEGIN
+    IF TG_RELID NOT IN ('tenantfair_policy'::regclass::oid, 'tenantfair_partition'::regclass::oid) THEN
+        RAISE EXCEPTION '% fires for the policy and the partitions alone', TG_NAME
+            USING ERRCODE = 'integrity_constraint_violation';
+    END IF;
+    INSERT INTO tenantfair_auditentry (at, actor, action, scope_key, before, after)
+    SELECT
+        clock_timestamp(), tenantfair_actor(), TG_ARGV[0], c_new ->> 'scope_key',
+        pg_catalog.jsonb_object_agg(field, c_old -> field), pg_catalog.jsonb_object_agg(field, c_new -> field)
+    FROM pg_catalog.unnest(TG_ARGV[1:]) AS field
+    WHERE c_old ->> field IS DISTINCT FROM c_new ->> field
+    HAVING count(*) > 0;
+    RETURN NULL;
+END
+$tenantfair_audit$;
+
 CREATE OR REPLACE FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
     LANGUAGE plpgsql
     SECURITY DEFINER

@@ -164,7 +164,7 @@ def lets_runs_expire(scene):
 @row
 def lets_runs_with_on_end_expire(scene):
     def told(tenant):
-        return of(tenant).exclude(ended=None)
+        return of(tenant).filter(ended__isnull=False)
 
     flood(scene.size, watched, scene.never, run_after="2d", expires="1d")
     runs.enqueue(watched, tenant_id="later", run_after="2d")

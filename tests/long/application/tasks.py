@@ -1,0 +1,17 @@
+"""The application's own task, which joins the recipes for 429, for billing and for a row."""
+
+from shop.billing import record_usage
+from shop.exports import mark
+from shop.summaries import summarize
+
+from tenantfair import task
+
+FLOOD, BYSTANDER = "flood", "bystander"
+TOKENS = {FLOOD: 1_000, BYSTANDER: 200}
+
+
+@task(queue_name="llm", takes_context=True, on_end=mark)
+def digest(context, row_id):
+    tokens = TOKENS[context.tenant_id]
+    summarize.call(context, {"row": row_id, "tokens": tokens})
+    record_usage(context, tokens)

@@ -1,4 +1,4 @@
-"""What two customers do during a deployment and a restart of the database, and how they judge it."""
+"""What customers do during a deployment and a restart of the database, and how they judge it."""
 
 import time
 from collections import Counter
@@ -16,10 +16,10 @@ from shop.plans import apply_plan
 from tenantfair import runs
 from tenantfair.models import AuditEntry, Run
 from tenantfair.tenants import tenant
-from tests.long.application.tasks import BYSTANDER, FLOOD, TOKENS, digest
+from tests.long.application.tasks import BYSTANDER, CARELESS, FLOOD, TOKENS, digest
 from tests.long.processes import stage
 
-CALLS_A_SECOND = 2
+CALLS_A_SECOND = 3
 
 
 def until(condition, what):
@@ -62,9 +62,11 @@ class Day:
 
     def run(self, seconds):
         self.flood.upload(500 + 4 * seconds)
-        self.service.hopeless_row = self.flood.documents[0]
+        careless = Customer(CARELESS, "free")
+        careless.upload(1)
+        (self.service.hopeless_row,) = careless.documents
         until(lambda: self.fleet.scale_up() or self.service.answered, "the gauge starts a worker")
-        for disturb in (self.overload, self.fleet.deploy, self.restart, lambda: apply_plan(FLOOD, "team")):
+        for disturb in (self.overload, self.fleet.deploy, self.restart, self.downgrade):
             disturb()
             self.work(seconds // 4)
         kept = len(self.service.answered.intersection(self.bystander.documents)) / len(
@@ -97,6 +99,9 @@ class Day:
 
     def overload(self):
         self.service.overloaded_for = 8
+
+    def downgrade(self):
+        apply_plan(FLOOD, "team")
 
     def restart(self):
         self.fleet.server.restart()

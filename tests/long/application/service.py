@@ -59,7 +59,7 @@ class Handler(BaseHTTPRequestHandler):
         time.sleep(SECONDS_A_CALL * (status == 200))
         with suppress(ConnectionError):
             self.send_response(status)
-            self.send_header("Retry-After", "1")
+            self.send_header("Retry-After", "3")
             self.end_headers()
 
     def log_message(self, *args):

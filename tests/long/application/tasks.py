@@ -6,8 +6,8 @@ from shop.summaries import summarize
 
 from tenantfair import task
 
-FLOOD, BYSTANDER = "flood", "bystander"
-TOKENS = {FLOOD: 1_000, BYSTANDER: 200}
+FLOOD, CARELESS, BYSTANDER = "flood", "careless", "bystander"
+TOKENS = {FLOOD: 1_000, CARELESS: 100, BYSTANDER: 100}
 
 
 @task(queue_name="llm", takes_context=True, on_end=mark)

@@ -88,6 +88,7 @@ def drain(
     until = _moment(now, Database(aliases[0]))
     for alias in aliases:
         policy.synchronize(using=alias)
+        Database(alias).execute("rewind_rates", {"until": until})
         if until is not None:
             periodic.fire_due(using=alias, now=until)
     outcomes: list[Outcome] = []
@@ -190,6 +191,7 @@ def make_context(
     state: Any = None,
     signals: Sequence[Any] = (),
     timed_out: bool = False,
+    tick: datetime | None = None,
     ended: EndState | Ended | None = None,
 ) -> RunContext:
     """Return a context for `task.call(context, ...)`, which needs no database.
@@ -210,6 +212,7 @@ def make_context(
         backend=task.backend,
         retry_limit=0,
         priority=task.priority,
+        tick=None if tick is None else values.moment(tick, what="tick"),
     )
     lease = in_memory.first_lease(row)._replace(
         state=payloads.normalize(state, what="state"),

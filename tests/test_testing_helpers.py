@@ -13,7 +13,7 @@ from tenantfair.backend import for_tenant, task_options
 from tenantfair.compat import InvalidTask, task
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Run
-from tenantfair.testing import assert_enqueued, assert_not_enqueued, drain, enqueued
+from tenantfair.testing import assert_enqueued, assert_not_enqueued, drain, enqueued, make_context
 from tests.support.tasks import add
 
 HOUR = timedelta(hours=1)
@@ -127,3 +127,22 @@ class Assertions(TestCase):
             assert_not_enqueued(add.func)
         with pytest.raises(TypeError):
             assert_not_enqueued(add, tennant="acme")
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize("owner", ["acme", "holding", "queue"])
+def test_a_rate_that_was_used_in_the_future_allows_a_start_at_present(owner):
+    policy.synchronize()
+    policy.configure("acme", parent="holding")
+    if owner == "queue":
+        policy.limit_queue("default", rate="1/h")
+    else:
+        policy.configure(owner, rate="1/h")
+    runs.enqueue_many([runs.NewRun(task=add, args=[1], tenant_id="acme")] * 9)
+
+    assert [len(drain(now=now)) for now in (2.5 * HOUR, None, None)] == [3, 1, 0]
+
+
+def test_a_context_can_have_a_tick():
+    tick = timezone.now()
+    assert make_context(add, tick=tick).tick == tick

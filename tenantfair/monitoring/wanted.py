@@ -15,6 +15,7 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy, Schedule
 from tenantfair.monitoring.chores import has_chores
 from tenantfair.monitoring.loads import Count
+from tenantfair.policy.boot import has_new_rates
 from tenantfair.policy.inspection import count_own_writes
 from tenantfair.quantities import shown
 
@@ -24,8 +25,10 @@ OTHER: Final = "(other)"
 TENANTS: Final = 250
 # A count of due or of running runs reads about this many rows at most.
 RUNS: Final = 10_000
-# A token or a tick that comes within this time asks for a thread now, because a worker takes time to start.
+# A token that comes within this time asks for a thread now, because a worker takes time to start.
 SOON: Final = timedelta(seconds=60)
+# A tick can be missed, so it also allows for a scrape and for the autoscaler's poll.
+TICK_SOON: Final = timedelta(minutes=5)
 
 
 class _Due(NamedTuple):
@@ -40,6 +43,7 @@ class _Due(NamedTuple):
     queue_room: int | None
     shared_room: int | None
     has_token_soon: bool
+    has_rate: bool
     is_cut: bool
 
     @property
@@ -57,6 +61,7 @@ class _Due(NamedTuple):
 def wanted_threads(queues: Iterable[str], *, using: str | None = None) -> dict[str, Count]:
     """Return the running runs plus those that could start now, for each of `queues` and for `"(other)"`.
 
+    Under a rate, the next minute's tokens count too, up to the number of the queue's running runs.
     A queue counts at least 1 while a due run waits only for a slot, or for a token that comes within a
     minute. If all of `queues` count 0 and a worker is needed for something else, the first counts 1.
     """
@@ -67,10 +72,15 @@ def wanted_threads(queues: Iterable[str], *, using: str | None = None) -> dict[s
         is_fair = Policy.objects.using(database.alias).filter(admission_mode="tenant_fair").exists()
         scope_keys, is_exact = _read_tenants(database, names) if is_fair else ([], True)
         parameters = {"scope_keys": scope_keys, "is_fifo": not is_fair, "runs": RUNS, "soon": SOON}
-        lanes, totals = database.one("wanted_runs", parameters)
+        lanes, totals = database.one("wanted_runs", parameters | {"ahead": 0})
         rows = [_Due(*lane.values()) for lane in lanes]
         is_exact &= not any(row.is_cut for row in rows) and sum(read for *_, read in totals) < RUNS
         threads, waiting = _deal(rows), {row.queue for row in rows if row.runs and row.has_token_soon}
+        busy = Counter({queue: running for queue, running, *_ in totals})
+        if any(row.has_rate and busy[row.queue] for row in rows):
+            coming = database.rows("wanted_due", parameters | {"ahead": SOON // timedelta(microseconds=1)})
+            # Short runs use a minute's tokens with few threads, so these at most double a queue's.
+            threads += (_deal([_Due(*row) for row in coming]) - threads) & busy
         # The limits are not in force until the first worker has switched the engine.
         must_switch = not is_fair and get_settings().engine == "tenant_fair"
         for queue, running, due, _ in totals:
@@ -86,7 +96,9 @@ def wanted_threads(queues: Iterable[str], *, using: str | None = None) -> dict[s
             wanted[name] = wanted[name] or 1
         if is_fair and not is_exact:
             _ask_for_unread_runs(database, wanted)
-        if not any(wanted[name] for name in names) and (must_switch or has_chores(database, SOON)):
+        if not any(wanted[name] for name in names) and (
+            must_switch or has_chores(database, TICK_SOON) or (rows and has_new_rates(database.alias))
+        ):
             wanted[names[0]] = 1
     return {
         name: Count(number, "exact" if is_exact and not must_switch else "at_least")

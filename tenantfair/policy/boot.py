@@ -72,6 +72,13 @@ def adopt_settings(alias: str, settings: Settings) -> None:
     _synchronize(alias, settings, settings_digest(settings))
 
 
+def has_new_rates(alias: str) -> bool:
+    """Return whether the settings have a default rate or queue limits that no worker has stored yet."""
+    row, settings = Policy.objects.using(alias).get(id=1), get_settings()
+    has_new_default = row.rate_micros != rate_columns(settings.default_rate)["rate_micros"]
+    return has_new_default or bool(limits_drift(row, settings.queue_limits))
+
+
 def settings_digest(settings: Settings) -> str:
     """Return a short name for the values that the settings give to the policy."""
     values = [settings.engine, settings.default_max_active_runs, _columns(settings)]

@@ -149,6 +149,36 @@ def test_a_rate_counts_its_tokens_and_keeps_a_thread_if_the_next_comes_soon(owne
     assert wanted() == (between_tokens, 0, 0)
 
 
+@pytest.mark.parametrize(("rate", "cap", "expected"), [("5/m", 100, 8), ("2/m", 100, 6), ("5/m", 5, 5)])
+@pytest.mark.parametrize("owner", ["acme", "holding", "queue"])
+def test_a_minutes_tokens_count_up_to_the_running_runs_and_the_cap(owner, rate, cap, expected):
+    policy.configure("acme", parent="holding")
+    policy.put_override("acme", cap)
+    if owner == "queue":
+        policy.limit_queue("default", rate=rate)
+    else:
+        policy.configure(owner, rate=rate)
+    running(3)
+    due(20)
+    assert len(claim(9).leases) == 1
+
+    assert wanted() == (expected, 0, 0)
+
+
+@pytest.mark.parametrize(
+    "limit", [lambda rate: {"DEFAULT_RATE": rate}, lambda rate: {"QUEUE_LIMITS": {"default": {"rate": rate}}}]
+)
+def test_a_rate_that_is_raised_in_the_settings_asks_for_a_worker_to_store_it(settings, limit):
+    settings.TENANTFAIR = settings.TENANTFAIR | limit("1/h")
+    policy.synchronize()
+    due(3)
+    runs.finish([runs.Completed(lease, None) for lease in claim(9).leases])
+    assert wanted() == (0, 0, 0)
+
+    settings.TENANTFAIR = settings.TENANTFAIR | limit("1/s")
+    assert wanted() == (1, 0, 0)
+
+
 @pytest.mark.parametrize(
     "pause",
     [

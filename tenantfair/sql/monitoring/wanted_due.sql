@@ -1,17 +1,21 @@
 -- The due runs of the given tenants that no pause holds back, by tenant and queue, with the room under each limit.
 -- The limits come from the functions that the claim asks. The tenants share the `runs` rows that are read.
+--
+-- With `ahead`, a number of microseconds, each rate also has the tokens of that time. Its burst is raised to hold them.
 WITH
 policy AS MATERIALIZED (
     SELECT
         stored,
         statement_timestamp() AS now,
+        statement_timestamp() + %(ahead)s::bigint * interval '1 microsecond' AS later,
         tenantfair_cutoff(stored.lease_recovery, tenantfair_expired_before()) AS cutoff
     FROM tenantfair_policy AS stored
     WHERE stored.id = 1 AND NOT stored.paused
 ),
 found AS MATERIALIZED (
-    SELECT part.stored, (part.stored).scope_key, (part.stored).group_key
+    SELECT {{ wanted_burst }} AS stored, (part.stored).scope_key, (part.stored).group_key
     FROM unnest(%(scope_keys)s::text[]) AS wanted (scope_key)
+    CROSS JOIN policy
     CROSS JOIN LATERAL (
         SELECT part AS stored FROM tenantfair_partition AS part WHERE part.scope_key = wanted.scope_key LIMIT 1
     ) AS part
@@ -23,7 +27,7 @@ parent AS MATERIALIZED (
     CROSS JOIN LATERAL (
         SELECT part AS stored FROM tenantfair_partition AS part WHERE part.scope_key = named.group_key LIMIT 1
     ) AS part
-    CROSS JOIN tenantfair_group_admission(part.stored, policy.stored, policy.now) AS allowed
+    CROSS JOIN tenantfair_group_admission({{ wanted_burst }}, policy.stored, policy.later) AS allowed
 ),
 tenant AS MATERIALIZED (
     SELECT
@@ -32,7 +36,7 @@ tenant AS MATERIALIZED (
         greatest(nullif(own.opens_at, 'infinity'), nullif(parent.opens_at, 'infinity')) AS token_at
     FROM found
     CROSS JOIN policy
-    CROSS JOIN LATERAL (SELECT * FROM tenantfair_admission(found.stored, policy.stored, policy.now) OFFSET 0) AS own
+    CROSS JOIN LATERAL (SELECT * FROM tenantfair_admission(found.stored, policy.stored, policy.later) OFFSET 0) AS own
     LEFT JOIN parent USING (group_key)
     WHERE own.reason IS DISTINCT FROM 'paused' AND parent.reason IS DISTINCT FROM 'paused'
 ),
@@ -92,13 +96,20 @@ due AS MATERIALIZED (
 shared AS MATERIALIZED (
     SELECT name AS queue_name, allowed.room, nullif(allowed.opens_at, 'infinity') AS token_at
     FROM policy
-    CROSS JOIN jsonb_object_keys((policy.stored).queue_limits) AS name
-    CROSS JOIN tenantfair_queue_allowance(name, policy.stored, policy.now, policy.cutoff) AS allowed
+    CROSS JOIN jsonb_each((policy.stored).queue_limits) AS entry (name, limits)
+    CROSS JOIN tenantfair_queue_allowance(
+        name,
+        jsonb_populate_record(policy.stored, jsonb_build_object('queue_limits', jsonb_build_object(name, limits || jsonb_build_object(
+            'burst', coalesce((limits -> 'burst')::integer, 1) + coalesce(%(ahead)s::bigint / (limits -> 'rate_micros')::bigint, 0)
+        )))),
+        policy.later, policy.cutoff
+    ) AS allowed
 )
 SELECT
     due.scope_key, due.group_key, due.queue_name, due.runs,
     due.tenant_room, due.group_room, due.queue_room, shared.room AS shared_room,
     (greatest(due.token_at, shared.token_at) > statement_timestamp() + %(soon)s) IS NOT TRUE AS has_token_soon,
+    isfinite(greatest(due.token_at, shared.token_at)) IS TRUE AS has_rate,
     due.is_cut
 FROM due LEFT JOIN shared USING (queue_name)
 ORDER BY due.scope_key, due.queue_name

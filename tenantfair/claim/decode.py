@@ -27,6 +27,7 @@ _JSON_INDEXES: Final = [
 ]
 _ARGS: Final = Lease._fields.index("args")
 _DATABASE: Final = Lease._fields.index("database")
+_PROGRESS: Final = Lease._fields.index("progress")
 
 
 def known_shape(read: Callable[P, T]) -> Callable[P, T]:
@@ -127,8 +128,9 @@ def _lease(columns: Sequence[Any]) -> Lease:
     Raw SQL can store JSON that Python cannot read, such as a number of 5,000 digits. The claim is already
     committed, so such a run gets arguments that fit no task. It then fails without affecting the batch.
     """
-    values = [*columns, None]
+    values = list(columns)
     values.insert(_DATABASE, None)
+    values.insert(_PROGRESS, None)
     for index in _JSON_INDEXES:
         text = values[index]
         # Most of them are empty.

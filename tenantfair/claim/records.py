@@ -61,10 +61,10 @@ class Lease(NamedTuple):
     key_held_since: datetime | None = None
     # Whether the run's last wait has timed out: a claim came after its end, and before any signal.
     has_waited_out: bool = False
-    # In a run of an `on_end` task, the JSON text of the end which it follows.
-    ended: str | None = None
     # The JSON text of the attempt's progress, which a checkpoint or an outcome is to store.
     progress: str | None = None
+    # In a run of an `on_end` task, the JSON text of the end which it follows.
+    ended: str | None = None
 
     @property
     def waited(self) -> float:

@@ -8,6 +8,7 @@ import pytest
 
 from tests.benchmarks import chart, computing, fairness, harness, workers, workloads
 from tests.benchmarks.__main__ import main
+from tests.benchmarks.adapters import KEPT_CONNECTIONS
 from tests.benchmarks.report import Row, ratio
 from tests.support.releases import LAST_RELEASE
 
@@ -68,13 +69,20 @@ def test_the_quick_start_is_measured_with_the_readmes_settings_alone():
     with harness.start(0.005) as bench, bench.scope():
         chosen = bench.quick_start().chosen_settings()
         assert f"TENANTFAIR = {json.dumps(chosen['TENANTFAIR'])}" in (harness.ROOT / "README.md").read_text()
-        assert set(chosen["DATABASES"]["default"]) == {"ENGINE", "NAME", "USER", "HOST"}
+        assert set(chosen["DATABASES"]["default"]) == {"ENGINE", "NAME", "USER", "HOST", *KEPT_CONNECTIONS}
+        for key, value in KEPT_CONNECTIONS.items():
+            assert f'"{key}": {value}' in (harness.ROOT / "README.md").read_text()
         try:
             rows = list(workloads.defaults(bench))
         except harness.NotRun as reason:
             pytest.skip(str(reason))
 
     assert [(row.figure > 0, row.at_least) for row in rows] == [(True, 0.97), (True, 0.97)]
+
+
+def test_the_figures_of_the_manual_are_measured():
+    with harness.start(0.005) as bench:
+        assert [row.figure > 0 for row in workloads.figures(bench)] == [True] * 19
 
 
 def test_a_fleet_and_a_request_are_measured_with_their_targets():

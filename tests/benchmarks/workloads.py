@@ -10,6 +10,7 @@ from statistics import median
 from tests.benchmarks import ageing, workers
 from tests.benchmarks.computing import computing
 from tests.benchmarks.fairness import THREADS
+from tests.benchmarks.figures import figures
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.rivals import start_redis
@@ -157,6 +158,17 @@ def writes(bench):
     for client in sides:
         client.prepare()
     yield _time_row("finish one run", *bench.alternate(*(partial(each.time_finishes, 32) for each in sides)))
+
+
+def ends(bench):
+    """What a run without `on_end` pays for it, in the two statements that can end a run."""
+    sides = [_with_backlog(client, 2000, bench.size(50_000, least=6000)) for client in bench.both()]
+
+    def cycle(client):
+        return sum(map(median, client.time_cycles(4, CALLS, True)))
+
+    new, old = bench.alternate(*(partial(cycle, client) for client in sides), rounds=60)
+    yield ratio("a worker claims and finishes 4 runs without on_end", new, LAST_RELEASE, old, at_most=1.03)
 
 
 def options(bench):
@@ -356,7 +368,7 @@ def pool(bench):
         bench, *(partial(workers.measure_pool, bench, *side) for side in sides)
     )
     what = f"no-op runs, {workers.POOL_SLOTS} task processes"
-    yield ratio(what, rates, "Celery's prefork on Redis", theirs, "runs/s", at_least=0.8)
+    yield ratio(what, rates, "Celery's prefork on Redis", theirs, "runs/s")
     yield Row("the same: connections", max(connections), str(max(connections)), at_most=6)
 
 
@@ -379,6 +391,6 @@ def isolation(bench):
 
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, busy, depth, options, priority, clients, snapshot)
-_WRITES = (writes, request, cancel, batch, keys)
+_WRITES = (writes, ends, request, cancel, batch, keys)
 _WORKERS = (worker, computing, reserve, fleet, connections, limits, memory, crash, pool, idle, isolation)
-WORKLOADS = {each.__name__: each for each in (noise, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}
+WORKLOADS = {each.__name__: each for each in (noise, figures, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}

@@ -133,7 +133,7 @@ def test_upkeep_asks_for_no_thread_beside_those_of_another_queue():
     assert wanted() == MAIL
 
 
-@pytest.mark.parametrize(("every", "expected"), [(30, FIRST), (10**9, NONE)])
+@pytest.mark.parametrize(("every", "expected"), [(290, FIRST), (10**9, NONE)])
 @pytest.mark.parametrize("kind", ["entry", "row"])
 def test_a_schedule_asks_for_a_thread_while_it_is_new_and_before_each_tick(settings, kind, every, expected):
     schedule = {"task": add.module_path, "args": [1], "tenant": "acme", "every": every}

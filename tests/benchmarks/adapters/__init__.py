@@ -23,6 +23,8 @@ from django.apps import apps
 from django.conf import settings
 from psycopg.conninfo import conninfo_to_dict
 
+# As in the README.
+KEPT_CONNECTIONS = {"CONN_MAX_AGE": 60, "CONN_HEALTH_CHECKS": True}
 URL = os.environ["BENCH_URL"]
 # What the product does against floods, if anything.
 REMEDY = os.environ.get("BENCH_REMEDY")
@@ -111,8 +113,7 @@ def setup_django(app=None, backend=None, **more):
         return
     url = conninfo_to_dict(URL)
     database = {"NAME": url["dbname"], "USER": url["user"], "HOST": url["host"]}
-    if "BENCH_DEFAULTS" not in os.environ:
-        database["CONN_MAX_AGE"] = None
+    database |= KEPT_CONNECTIONS if "BENCH_DEFAULTS" in os.environ else {"CONN_MAX_AGE": None}
     if backend:
         more["TASKS"] = {"default": {"BACKEND": backend}}
     backport = "django_tasks" if django.VERSION < (6,) else None

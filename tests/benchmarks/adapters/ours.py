@@ -11,6 +11,7 @@ import signal
 import threading
 import time
 import tracemalloc
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from itertools import count, cycle
 from pathlib import Path
@@ -55,6 +56,7 @@ _preferences = cycle(["ready", "expired"])
 _random = random.Random(0)
 _claim_options = {}
 _held = []
+_kept_sessions = []
 _numbers = count()
 
 
@@ -234,11 +236,35 @@ def time_refills(demand, repeats):
     return mean(times)
 
 
+def _workers_session():
+    own = WorkerConnections("default", "bench")
+    own.probe()
+    return own.own()
+
+
+def time_cycles(demand, repeats, is_prepared):
+    """Return the times of claims and those of their outcomes, once the session is warm."""
+    claims, finishes = [], []
+    with _workers_session() if is_prepared else nullcontext():
+        for _ in range(2 * repeats):
+            milliseconds, leases, _ = _timed_fill(demand, demand)
+            claims.append(milliseconds)
+            finishes.append(timed(_finish, leases)[0])
+    return claims[repeats:], finishes[repeats:]
+
+
+def cycle_span(demand, repeats):
+    """Do what `claim_span()` does and finish the runs, in a worker's session that later calls reuse."""
+    if not _kept_sessions:
+        _kept_sessions.append(_workers_session())
+        _kept_sessions[0].__enter__()
+    return claim_span(demand, repeats, _finish)
+
+
 def time_busy_claims(reserve, repeats):
     """End one of the held runs, and time the claim for its thread and the reserve, in a worker's session."""
-    own, times = WorkerConnections("default", "bench"), []
-    own.probe()
-    with own.own():
+    times = []
+    with _workers_session():
         for _ in range(2 * repeats):
             _finish([_held.pop(_random.randrange(len(_held)))])
             milliseconds, batch = timed(lambda: claim.claim_due(1 + reserve, reserve=reserve))
@@ -269,13 +295,13 @@ def first_grant(repeats):
     return mean(times), most_calls
 
 
-def claim_span(demand, repeats):
-    """Claim without finishing. Return when that began and ended."""
+def claim_span(demand, repeats, then=lambda leases: None):
+    """Claim, and pass each claim's leases to `then`. Return when that began and ended."""
     began = time.time()
     while repeats:
         # A claim that has waited too long for the others is refused, and a worker tries again.
         try:
-            _timed_fill(demand, demand)
+            then(_timed_fill(demand, demand)[1])
             repeats -= 1
         except ClaimUnavailable as error:
             if error.reason != "lock_contention":

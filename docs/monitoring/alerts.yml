@@ -56,6 +56,14 @@ groups:
           summary: Many runs on {{ $labels.database }}, or all runs of a task, fail permanently.
           description: The admin's dashboard groups the failures by task and error.
 
+      - alert: TenantfairRetryLoop
+        expr: max by (database) (tenantfair_problem{kind="retry_loop"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Runs on {{ $labels.database }} fail again and again, and their task completes none.
+          description: manage.py tenantfair_health names the task and its error.
+
       - alert: TenantfairWorkersBehind
         expr: max by (database) (tenantfair_warning{kind=~"workers_behind|stalled"}) > 0
         for: 10m
@@ -128,17 +136,9 @@ groups:
           summary: A long transaction slows the claims of busy tenants on {{ $labels.database }}.
           description: manage.py tenantfair_health names the session, standby or slot that holds vacuum back.
 
-      - alert: TenantfairRetryLoop
-        expr: max by (database) (tenantfair_problem{kind="retry_loop"}) > 0
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: Runs on {{ $labels.database }} fail again and again.
-          description: manage.py tenantfair_health names the task and its error.
-
       - alert: TenantfairRunsAbandoned
         expr: max by (database) (tenantfair_problem{kind="task_not_runnable"}) > 0
-        for: 90m
+        for: 15m
         labels: {severity: warning}
         annotations:
           summary: Workers on {{ $labels.database }} cannot import a task, or its arguments do not fit.
@@ -151,6 +151,14 @@ groups:
         annotations:
           summary: One tenant or a few runs on {{ $labels.database }} keep failing.
           description: manage.py tenantfair_health --show-tenants names the tenant, the task and its error.
+
+      - alert: TenantfairRunsSnoozing
+        expr: max by (database) (tenantfair_warning{kind="runs_snoozing"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Runs on {{ $labels.database }} keep snoozing, and their task completes none.
+          description: manage.py tenantfair_health names the task.
 
       - alert: TenantfairRunsExpired
         expr: max by (database) (tenantfair_warning{kind="runs_expired"}) > 0

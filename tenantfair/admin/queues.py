@@ -30,6 +30,7 @@ from tenantfair.admin.base.forms import RateField, WholeNumberField, cap_field, 
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import (
     STATE_LABELS,
+    badge,
     cause_badge,
     code,
     duration,
@@ -37,6 +38,7 @@ from tenantfair.admin.base.markup import (
     link,
     with_detail,
 )
+from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.conf import is_queue_name
 from tenantfair.core.display import quoted
@@ -144,11 +146,12 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
                 count = bounded_count(behind, is_exact="waiting" not in figures.cut_short)
                 cells[0] = with_detail(cells[0], links.behind_keys(count, queue=name))
             wait = oldest.get(name)
-            cells.append(format_html("{} {}", cause_badge(wait.cause), duration(wait.wait)) if wait else "-")
+            limit, running = limits.get(name, QueueLimit()), figures.groups[name].counts["running"]
+            cells.append(_wait_cell(wait, limit, running) if wait else "-")
             if capacity is not None:
                 cells += _workers(capacity, name, links)
                 url = self.url("changelist", query=urlencode({"limit": name})) if may_limit else ""
-                cells.append(link(_limit_text(limits.get(name, QueueLimit())), url))
+                cells.append(link(_limit_text(limit), url))
             return Row(name, link(code(name), links.runs(queue=name)), name in paused, cells)
 
         labels = [_("queue"), *(STATE_LABELS[word] for word in _COUNTED), _("oldest wait")]
@@ -169,6 +172,16 @@ def _waits_and_workers(access: Access) -> tuple[list[Wait], Capacity | None]:
         waits = sorted(monitoring.read(among=among, using=access.using).waits(), key=lambda wait: wait.since)
         capacity = None if access.is_limited else read_capacity(access.using)
     return waits, capacity
+
+
+def _wait_cell(wait: Wait, limit: QueueLimit, running: int) -> str:
+    """Return a wait's cause and age. In a queue's row, a tenant's limit must not read as the queue's."""
+    cause = cause_badge(wait.cause)
+    if has_tenants() and wait.cause == "at_cap" and (limit.cap is None or running < limit.cap):
+        cause = badge(wait.cause, _("a tenant is at a cap"))
+    elif has_tenants() and wait.cause == "rate_limited" and not limit.rate:
+        cause = badge(wait.cause, _("a tenant is rate limited"))
+    return format_html("{} {}", cause, duration(wait.wait))
 
 
 def _limit_text(limit: QueueLimit) -> str:

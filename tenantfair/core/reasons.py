@@ -152,6 +152,10 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
     ),
 }
 
+# What would help if the database itself keeps runs from starting.
+READ_ONLY_ADVICE: Final = _("Make it writable, or connect to the primary. Workers then go on by themselves.")
+LOCK_ADVICE: Final = _("Commit or end that transaction. Until then, none of the tenant's runs can start.")
+
 # The sentence about a batch that has ended, by its state.
 BATCH_ENDS: Final[Mapping[str, _StrOrPromise]] = {
     "completed": _("This batch has completed."),

@@ -180,8 +180,9 @@ KINDS: Final = {
             "stalled",
             Severity.GRAVE,
             "Runs wait, and nothing moves, by the rule of `tenantfair_health`.",
-            "Check that workers run for the queue, reach this database and are not all busy with long tasks,"
-            " and look for refused claims in their logs.",
+            "If a session is named, end its transaction. Otherwise check that workers run for the queue, can"
+            " write to this database and are not all busy with long tasks, and look"
+            " for refused claims in their logs.",
         ),
         Kind(
             "queue_unserved",

@@ -9,6 +9,7 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.monitoring import Figures, Thresholds
 from tenantfair.monitoring.findings import stalls
+from tenantfair.runs import blockers
 from tenantfair.runs.capacity import Capacity, read_capacity
 
 
@@ -28,8 +29,8 @@ class _AllTenants(Figures):
         return set(due.values_list("scope_key", flat=True).distinct()), True
 
 
-def examples(database: Database, thresholds: Thresholds) -> dict[str, list[str]]:
-    """Return, by kind, a line for each stalled tenant or queue. A warning is no finding."""
+def examples(database: Database, thresholds: Thresholds, shown: int) -> dict[str, list[str]]:
+    """Return, by kind, a line for each stalled tenant or queue. The first `shown` name what blocks them."""
     found: dict[str, list[str]] = defaultdict(list)
     waits = []
     with index_scans_only(database.alias):
@@ -44,6 +45,13 @@ def examples(database: Database, thresholds: Thresholds) -> dict[str, list[str]]
         params = dict(
             zip(("kinds", "scope_keys", "queues"), map(list, zip(*waits, strict=True)), strict=True)
         )
-        for kind, example in database.rows("doctor_stalled", params):
-            found[kind].append(example)
+        for kind, scope_key, example in database.rows("doctor_stalled", params):
+            is_shown = kind == "stalled" and len(found[kind]) < shown
+            found[kind].append(example + (_blocker(database, scope_key) if is_shown else ""))
     return found
+
+
+def _blocker(database: Database, scope_key: str) -> str:
+    if session := blockers.locking_session(database, scope_key):
+        return f"; locked by {session}"
+    return "; the database is read-only" if blockers.is_read_only(database) else ""

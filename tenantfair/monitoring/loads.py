@@ -142,7 +142,9 @@ def measure(database: Database, scope_keys: Iterable[str], capacity: Capacity) -
     parameters = {"scope_keys": sorted(set(scope_keys)), "count_limit": COUNT_LIMIT, "moment": _BETWEEN_RUNS}
     rows = database.dicts("measure_tenants", parameters)
     capacity = capacity.for_tenants((row["scope_key"] for row in rows if row["queues"]), database)
-    keyed = read_key_backlogs(database, [row["scope_key"] for row in rows if row["waiting"]])
+    keyed = read_key_backlogs(
+        database, [row["scope_key"] for row in rows if row["waiting"] and row["has_keys"]]
+    )
 
     def load(row: dict[str, Any]) -> TenantLoad:
         backlogs = keyed[row["scope_key"]]

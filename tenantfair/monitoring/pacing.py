@@ -27,6 +27,7 @@ def explain_tenant(tenant_id: str | None, *, using: str) -> runs.Explanation:
     own = policy.inspect_many([scope_key], count_limit=1, using=using)[scope_key]
     limit: Limit = "at_cap" if wait.cause == "at_cap" else "rate_limited"
     why = replace(why, reason=limit, limited_by="tenant", max_other_starts=None)
+    why = replace(why, has_long_runs=False, held_by_cancelled=False, own_runs_in_way=None)
     shared = policy.get_default(using=using).queue_limits.get(why.queue or "")
     if shared and not own.rate:
         is_shared_cap = shared.cap is not None and own.cap is not None and shared.cap <= own.cap

@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from typing import Any, Final, Literal
 from uuid import UUID
 
-from django.db.models import F
+from django.db.models import Case, F, Q, When
 from django.db.models.functions import Now
 
 from tenantfair import databases, placement
@@ -22,16 +22,18 @@ from tenantfair.core.reasons import NOT_DUE, Reason
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
 from tenantfair.models import Batch, Partition, Run, WorkerStatus
+from tenantfair.models.runs import HAS_FAILED
 from tenantfair.policy import get_default
 from tenantfair.policy.boot import synchronize_for_test
-from tenantfair.runs import isolating, serial_keys
+from tenantfair.runs import blockers, isolating, serial_keys
 from tenantfair.runs.batches import reading as batches
 from tenantfair.runs.capacity import Capacity, read_capacity
 from tenantfair.runs.explanation import Explanation
 from tenantfair.runs.key_backlogs import KeyBacklog, read_key_backlogs
 from tenantfair.runs.outcomes import UNSET
 from tenantfair.runs.owners import Owner, owned_by
-from tenantfair.runs.states import SLICES
+from tenantfair.runs.searching import ERROR_CLASS
+from tenantfair.runs.states import IS_RETRYING, SLICES
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, validate_scope
 
 # Runs ahead are counted up to this number.
@@ -41,6 +43,8 @@ TENANT_LIMIT: Final = 500
 # So many running runs are read to see whether all are long.
 _RUNS_READ: Final = 1000
 _LONG_RUN: Final = timedelta(minutes=1)
+# A claim locks a tenant too, but for less time than this.
+_LONG_LOCK: Final = timedelta(seconds=2)
 
 
 def explain(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = None) -> Explanation:
@@ -62,7 +66,9 @@ def explain(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None =
         return _explain_batch(wanted, databases.get(alias))
 
     found = databases.search(explain_on, using)
-    return replace(found, held_by=None, reserve_workers=()) if owned else found
+    return (
+        replace(found, held_by=None, reserve_workers=(), locked_by=found.locked_by and "") if owned else found
+    )
 
 
 def explain_tenant(tenant_id: TenantKey | None, *, using: str | None = None) -> Explanation:
@@ -108,6 +114,7 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     if moving_to is not None:
         raise databases.InTransit(run_id, explanation)
     explanation = _with_obstacle(_with_isolation(now, explanation, database), capacity, database)
+    explanation = _with_last_error(explanation, database)
     return _with_bound(now, _with_waits([explanation], database)[0], capacity, database)
 
 
@@ -116,7 +123,7 @@ def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) 
     capacity = read_capacity(database.alias)
     (explanation,) = _of_tenants(now, [scope_key], capacity, database).values()
     explanation = _with_obstacle(_with_isolation(now, explanation, database), capacity, database)
-    return _with_bound(now, explanation, capacity, database)
+    return _with_bound(now, _with_last_error(explanation, database), capacity, database)
 
 
 def _explain_batch(batch_id: UUID, database: Database) -> Explanation:
@@ -225,7 +232,12 @@ def _with_moves(explanations: list[Explanation], database: Database) -> Iterator
 
 
 def _with_obstacle(why: Explanation, capacity: Capacity, database: Database) -> Explanation:
-    """Add what changes the advice: the end of a queue's pause, long runs, or the holder of a shared cap."""
+    """Add what changes the advice: what blocks claims, who holds the threads or a cap, or a pause's end."""
+    if why.workers == 0 and not capacity.workers and blockers.is_read_only(database):
+        return replace(why, is_read_only=True)
+    if why.reason in {"awaiting_turn", "behind_own_runs"} and not why.is_legacy:
+        session = blockers.locking_session(database, why.tenant_id or TENANTLESS_SCOPE, _LONG_LOCK)
+        return replace(why, locked_by=session or None)
     if (why.reason, why.limited_by) == ("paused", "queue"):
         return replace(
             why, resumes_at=get_default(using=database.alias).queue_pause_ends.get(why.queue or "")
@@ -235,13 +247,50 @@ def _with_obstacle(why: Explanation, capacity: Capacity, database: Database) -> 
         with plans.index_scans_only(database.alias):
             runs = list(live.values_list("queue_name", Now() - F("last_attempted_at"))[:_RUNS_READ])
         ages = [age for queue, age in runs if age is not None and capacity.shares_workers(why.queue, queue)]
-        return replace(why, has_long_runs=bool(ages) and min(ages) > _LONG_RUN)
+        return replace(
+            why,
+            has_long_runs=bool(ages) and min(ages) > _LONG_RUN,
+            held_by_cancelled=_is_held_by_cancelled(why, capacity, database),
+            own_runs_in_way=_own_runs_in_way(why, capacity, database),
+        )
     if (why.reason, why.limited_by) == ("at_cap", "queue_limit"):
         with plans.index_scans_only(database.alias):
             holders = database.rows("queue_holder", {"queue": why.queue, "age": timedelta(0)})
         if holders and holders[0][0] != (why.tenant_id or TENANTLESS_SCOPE):
             return replace(why, held_by=holders[0][0])
     return why
+
+
+def _is_held_by_cancelled(why: Explanation, capacity: Capacity, database: Database) -> bool:
+    serving = {each.worker_id: each.busy for each in capacity.serving(why.queue)}
+    workers = WorkerStatus.objects.using(database.alias).claiming().filter(worker_id__in=serving)
+    held = [run_id for ids in workers.values_list("run_ids", flat=True) for run_id in ids][:_RUNS_READ]
+    statuses = list(
+        Run.objects.using(database.alias).filter(run_id__in=held).values_list("status", flat=True)
+    )
+    return 2 * statuses.count("cancelled") >= max(sum(serving.values()), 1)
+
+
+def _own_runs_in_way(why: Explanation, capacity: Capacity, database: Database) -> int | None:
+    """Count the tenant's running runs of another kind, if they fill most of the unreserved threads."""
+    runs = Run.objects.using(database.alias)
+    waiting = runs.filter(Q(run_id=why.run_id)).values_list("task_path", "priority").first()
+    if waiting is None or why.is_legacy:
+        return None
+    own = SLICES["claimed"].of(runs, why.tenant_id or TENANTLESS_SCOPE)
+    with plans.index_scans_only(database.alias):
+        in_way = sum(
+            (task != waiting[0] or priority < waiting[1]) and capacity.shares_workers(why.queue, queue)
+            for task, priority, queue in own.values_list("task_path", "priority", "queue_name")[:_RUNS_READ]
+        )
+    unreserved = sum(each.threads - each.reserve for each in capacity.serving(why.queue))
+    return in_way if in_way > max(unreserved / 2, 1) else None
+
+
+def _with_last_error(why: Explanation, database: Database) -> Explanation:
+    runs = Run.objects.using(database.alias).filter(Q(run_id=why.run_id))
+    error = Case(When(IS_RETRYING | HAS_FAILED, then=ERROR_CLASS))
+    return replace(why, last_error=runs.values_list(error, flat=True).first()) if why.run_id else why
 
 
 def _with_isolation(now: datetime | None, why: Explanation, database: Database) -> Explanation:

@@ -15,8 +15,8 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair.conf import get_settings
-from tenantfair.core.display import quoted
-from tenantfair.core.reasons import BATCH_ENDS, WORDING, Reason
+from tenantfair.core.display import printable, quoted
+from tenantfair.core.reasons import BATCH_ENDS, LOCK_ADVICE, READ_ONLY_ADVICE, WORDING, Reason
 from tenantfair.runs.isolating import IsolationReason
 from tenantfair.runs.serial_keys import BEHIND_LIMIT
 
@@ -93,6 +93,16 @@ class Explanation:
     behind_keys: int | None = None
     behind_keys_is_exact: bool = True
     behind_keys_since: datetime | None = None
+    # The class of the last error of a retrying, failed or poisoned run. Its message may hold arguments.
+    last_error: str | None = None
+    # Whether no worker can report, because the database refuses writes.
+    is_read_only: bool = False
+    # The session whose open transaction locks the tenant; "" if it is withheld. No sentence names it.
+    locked_by: str | None = None
+    # Whether cancelled tasks that have not stopped yet hold at least half of the busy threads.
+    held_by_cancelled: bool = False
+    # The tenant's running runs of other tasks or lower priorities, if those are what the run waits for.
+    own_runs_in_way: int | None = None
 
     @property
     def sentence(self) -> str:
@@ -103,13 +113,15 @@ class Explanation:
     def advice(self) -> str:
         """What would help, in the active language; empty if nothing needs to be done."""
         parts = [self.advice_for_reason]
-        if self.workers == 0 and self.reason != "no_worker":
+        if self.workers == 0 and self.reason != "no_worker" and not self.is_read_only:
             parts.append(_("Also start a worker: none serves the queue %s.") % _queue(self))
         return " ".join(parts).lstrip()
 
     @property
     def advice_for_reason(self) -> str:
         """The part of `advice` that is about the reason itself."""
+        if advice := _advice_for_obstacle(self):
+            return advice
         if self.lease_expired and self.reason == "waiting":
             return _("Check that the run has stopped, then reap its lease.")
         if self.awaits_key:
@@ -147,7 +159,7 @@ class Explanation:
     @property
     def missing_worker(self) -> str:
         """The sentence and the advice about a missing worker, if a cap or rate hides it from `reason`."""
-        if self.workers != 0 or self.reason in {"no_worker", "paused"}:
+        if self.workers != 0 or self.is_read_only or self.reason in {"no_worker", "paused"}:
             return ""
         advice = WORDING["no_worker"].advice[None]
         return " ".join([_("No worker serves the queue %s.") % _queue(self), str(advice)])
@@ -155,6 +167,23 @@ class Explanation:
     def __str__(self) -> str:
         advice = self.advice_for_reason if self.missing_worker else self.advice
         return f"{self.missing_worker} {self.sentence} {advice}".strip()
+
+
+def _advice_for_obstacle(why: Explanation) -> str:
+    """Return the advice about an obstacle that more workers would not remove; "" without one."""
+    if why.is_read_only:
+        return str(READ_ONLY_ADVICE)
+    if why.locked_by is not None:
+        return str(LOCK_ADVICE)
+    if why.held_by_cancelled:
+        return _("Cancelled tasks still hold the threads. Wait for them to stop, or shorten CANCEL_GRACE.")
+    if why.own_runs_in_way:
+        text = _(
+            "The tenant's other work holds %(threads)s threads, and a priority frees none. Give that work a"
+            " queue of its own, with a lower cap in QUEUE_CAPS, such as %(cap)s."
+        )
+        return text % {"threads": _number(why.own_runs_in_way), "cap": why.own_runs_in_way // 2}
+    return ""
 
 
 # The sentences of an explanation. A number that the admin has withheld is None, and is left out.
@@ -168,7 +197,14 @@ def _sentences(why: Explanation) -> Iterator[str]:
         yield _("The lease of one of its runs expired at %s.") % _time(why.due_at)
     elif why.lease_expired:
         yield _("The run's lease expired at %s.") % _time(why.due_at)
-    yield from _reason(why)
+    if why.is_read_only:
+        yield _("The database is read-only.")
+    elif why.locked_by is not None:
+        yield _("An open transaction locks the tenant.")
+    else:
+        yield from _reason(why)
+    if why.last_error:
+        yield _("The run's last error was %s.") % printable(why.last_error.removeprefix("builtins."))
     yield from _move(why)
     if why.abandons and why.reason == "scheduled":
         yield _("It waits for a worker that has its task and accepts its arguments; see its last error.")

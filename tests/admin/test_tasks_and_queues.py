@@ -17,8 +17,8 @@ from tenantfair.models import AuditEntry, Run
 from tenantfair.monitoring import backlog, breakdown
 from tests.admin.test_every_page import PAGES, serve
 from tests.support.admin_pages import messages_of, most_rows_read, page_of, person, run_url, runs_url
-from tests.support.factories import LONG_AGO, policy_in_force, run_in, worker_status
-from tests.support.monitoring.figures import take_a_pass
+from tests.support.factories import LONG_AGO, claim, policy_in_force, run_in, worker_status
+from tests.support.monitoring.figures import add_runs, take_a_pass
 
 pytestmark = pytest.mark.django_db
 
@@ -243,3 +243,15 @@ def test_the_list_counts_a_task_whose_only_run_is_in_a_rare_state(state):
 
     assert table(response)["shop.slow"][state] == "1"
     assert runs_url(f"?state={state}&task=shop.slow") in page_of(response).links
+
+
+@pytest.mark.parametrize(("tenant_cap", "queue_cap"), [(1, None), (1, 9), (9, 1)])
+def test_a_tenants_cap_does_not_read_as_the_queues(admin_client, tenant_cap, queue_cap):
+    policy.put_override("acme", tenant_cap)
+    policy.limit_queue("default", cap=queue_cap)
+    add_runs("acme", 2)
+    claim()
+
+    text = page_of(admin_client.get("/admin/tenantfair/queue/")).text
+
+    assert ("at its cap" if queue_cap == 1 else "a tenant is at a cap") in text

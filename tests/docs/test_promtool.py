@@ -55,6 +55,7 @@ INCIDENTS = {
     "TenantfairRetryLoop": found("retry_loop"),
     "TenantfairRunsAbandoned": found("task_not_runnable"),
     "TenantfairTenantFailing": {'warning{kind="runs_failing"}': "1+0"},
+    "TenantfairRunsSnoozing": found("runs_snoozing"),
     "TenantfairRunsExpired": found("runs_expired"),
     "TenantfairQuotaFull": found("quota_full"),
     "TenantfairBatchOld": found("old_batch"),

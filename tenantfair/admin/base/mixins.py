@@ -352,6 +352,10 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
     if explanation.parent and explanation.parent != explanation.tenant_id:
         names.expect([explanation.tenant_id])
         explanation = replace(explanation, parent=names.named(explanation.parent) or explanation.parent)
+    if explanation.last_error and not (
+        access.may_view(Run) and access.runs.filter(run_id=str(explanation.run_id)).exists()
+    ):
+        explanation = replace(explanation, last_error=None)
     if not access.is_limited:
         return explanation
     member = explanation.run_id if explanation.subject == "batch" else None
@@ -366,6 +370,7 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
         explanation,
         held_by=None,
         has_long_runs=False,
+        held_by_cancelled=False,
         max_other_starts=None,
         threads=None,
         workers=0 if explanation.workers == 0 else None,

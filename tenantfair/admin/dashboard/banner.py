@@ -22,7 +22,7 @@ from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import duration, scope_label
 from tenantfair.admin.base.pauses import all_paused, origin_text, with_end
 from tenantfair.core.display import printable, quoted
-from tenantfair.core.reasons import WORDING
+from tenantfair.core.reasons import LOCK_ADVICE, READ_ONLY_ADVICE, WORDING
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Batch, Lease, Partition, PeriodicTask, Policy, Queue, Run, Task, WorkerStatus
 from tenantfair.monitoring import Figures, Problem, Wait, findings, pacing
@@ -94,6 +94,8 @@ def _of_workers(problem: Problem, links: Links, headline: str, detail: str) -> A
 
 
 def _no_worker(problem: Problem, links: Links) -> Alert:
+    if problem.is_read_only:
+        return _of_workers(problem, links, _("The database is read-only."), str(READ_ONLY_ADVICE))
     if problem.wait is None:
         detail = _("Nothing starts until you start one with “manage.py tenantfair_worker”.")
         return _of_workers(problem, links, _("No worker is running."), detail)
@@ -111,6 +113,12 @@ def _stalled(problem: Problem, links: Links) -> Alert:
     span = duration(timedelta(seconds=problem.value))
     headline = _("Work may be stalled.") if problem.is_warning else _("Work is stalled.")
     match problem.wait:
+        case Wait(scope_key=scope_key) if problem.locked_by:
+            detail = _with_tenant(str(LOCK_ADVICE), replace(problem, scope_key=scope_key), links)
+            # An application's name can be a worker's id.
+            cause = problem.locked_by if links.access.may_view(WorkerStatus) else ""
+            headline, url = _("An open transaction locks the tenant."), links.tenant_page(scope_key)
+            return _alert(problem, headline, detail, _("Open the tenant"), url, cause)
         case Wait(cause="paused", queue=queue):
             headline = _("The queue %s keeps being paused.") % quoted(queue or "")
             detail = _("None of its runs has completed for %s. Check the service that they call.") % span
@@ -254,6 +262,12 @@ def _retry_loop(problem: Problem, links: Links) -> Alert:
         int(problem.value),
     )
     return _of_retries(problem, links, _("Runs fail in a loop."), detail)
+
+
+def _runs_snoozing(problem: Problem, links: Links) -> Alert:
+    detail = _("%s runs start again and again, and their task completes none. Check what they wait for.")
+    detail = _with_tenant(detail % _count(problem), problem, links)
+    return _of_task(problem, links, _("Runs keep snoozing."), detail)
 
 
 def _of_retries(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
@@ -453,6 +467,7 @@ _WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
     "slow_run": _slow_run,
     "workers_behind": _workers_behind,
     "long_at_cap": _long_at_cap,
+    "runs_snoozing": _runs_snoozing,
     "runs_expired": _runs_expired,
     "quota_full": _quota_full,
     "old_batch": _old_batch,

@@ -42,8 +42,12 @@ class Line(NamedTuple):
 
 def alerts_and_tiles(figures: Figures, links: Links) -> Parts:
     """Return the alerts and the totals of the domain, or for limited staff those of their tenants."""
-    tiles = _tenant_tiles if links.access.is_limited else _domain_tiles
-    return {"alerts": banner.alerts(figures, links), "tiles": tiles(figures, links)}
+    alerts = banner.alerts(figures, links)
+    if links.access.is_limited:
+        return {"alerts": alerts, "tiles": _tenant_tiles(figures, links)}
+    # Runs that snooze or retry leave the backlog only to come back.
+    may_drain = not any(alert.kind in {"runs_snoozing", "retry_loop"} for alert in alerts)
+    return {"alerts": alerts, "tiles": _domain_tiles(figures, links, may_drain=may_drain)}
 
 
 def policy_alerts(links: Links) -> list[Alert]:
@@ -68,7 +72,7 @@ def policy_alerts(links: Links) -> list[Alert]:
 # Totals
 
 
-def _domain_tiles(figures: Figures, links: Links) -> list[Tile]:
+def _domain_tiles(figures: Figures, links: Links, *, may_drain: bool) -> list[Tile]:
     """Return the totals of the whole domain."""
     totals = figures.totals
     poisoned = link(_("%s poisoned") % number(totals.poisoned), links.runs(state="poisoned"))
@@ -76,7 +80,7 @@ def _domain_tiles(figures: Figures, links: Links) -> list[Tile]:
     threads = ngettext("%s thread", "%s threads", totals.threads) % number(totals.threads)
     counts = (totals.running, totals.expired_leases, totals.due, totals.scheduled)
     return [
-        *_unfinished(figures, links, totals.tenants, counts),
+        *_unfinished(figures, links, totals.tenants, counts, may_drain=may_drain),
         _retrying(figures, links),
         _failed(total(totals.failed, totals.poisoned), links, [poisoned] if totals.poisoned else []),
         Tile(
@@ -105,7 +109,9 @@ def _tenant_tiles(figures: Figures, links: Links) -> list[Tile]:
     return tiles
 
 
-def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable[Count]) -> list[Tile]:
+def _unfinished(
+    figures: Figures, links: Links, tenants: Count, counts: Iterable[Count], *, may_drain: bool = False
+) -> list[Tile]:
     running, expired, due, scheduled = counts
     # The lists show a run as running until it is taken over, also after its lease has expired.
     overdue = [link(_("%s expired") % number(expired), links.page(Lease))] if expired else []
@@ -119,7 +125,7 @@ def _unfinished(figures: Figures, links: Links, tenants: Count, counts: Iterable
         waits.append(links.behind_keys(figures.behind_keys))
     if growth := figures.trend.growth:
         waits.insert(0, _("grows by %s a minute") % number(round(growth)))
-    elif due and (left := figures.trend.time_to_drain):
+    elif due and may_drain and (left := figures.trend.time_to_drain):
         waits.insert(0, _("drains in about %s") % charts.in_one_unit(left.total_seconds()))
     tiles = [
         Tile(

@@ -143,7 +143,7 @@ class RunFilters:
     def conditions(self) -> dict[str, Q]:
         """Return the condition of each filter that is set, by its parameter."""
         conditions = {
-            STATE: self.state and is_named(self.state),
+            STATE: self.state and _is_shown_as(self.state),
             SCOPE: self.scope_key is not None and Q(scope_key=self.scope_key),
             TASK: self.task and is_task(self.task),
             QUEUE: self.queue and Q(queue_name=self.queue),
@@ -181,6 +181,13 @@ class RunFilters:
         if self.scope_key is not None and (self.scope_key or has_tenants()):
             tenant = [(_("tenant"), lazy_label(self.scope_key))]
         return [*tenant, *((name, str(value)) for name, value in words if value)]
+
+
+def _is_shown_as(state: str) -> Q:
+    """Return the condition of a state. A wait with a timeout is scheduled, but its badge says "waiting"."""
+    if state == "waiting":
+        return is_named(state) | (is_named("scheduled") & Q(wait_until=F("wake_at")))
+    return is_named(state)
 
 
 def _is_error(name: str) -> Q:

@@ -55,7 +55,6 @@ _ORDER_NOTES: Final = {
     "queued": _NEXT_FIRST,
     "scheduled": _NEXT_FIRST,
     "ready": _BY_TENANT,
-    "waiting": _BY_TENANT,
     "poisoned": _BY_TENANT,
 }
 
@@ -148,6 +147,9 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     if not state:
         return _of_any_state(queryset, filters)
     rows = _source(queryset, state, filters)
+    if state == "waiting":
+        timed = _source(queryset, "scheduled", filters)
+        return _scan(queryset, [rows, timed], filters, F("scope_key").asc(), _BY_TENANT)
     if state != "completed" and conditions.keys() <= {STATE, SCOPE}:
         columns = tuple(str(column) for column in rows.query.order_by)
         by_id = "id" if columns[-1] == "-id" else ""

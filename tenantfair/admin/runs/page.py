@@ -12,7 +12,7 @@ from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern
-from django.utils.html import format_html
+from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
@@ -203,6 +203,8 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
     def state_since(self, obj: Run) -> SafeString:
         if vars(obj)["word"] == "retrying":
             when = format_html(_("due {when}"), when=moment(obj.wake_at))
+        elif vars(obj)["word"] == "waiting" or obj.awaits_signal:
+            when = format_html(_("enqueued {when}"), when=moment(obj.enqueued_at))
         elif changed := obj.wake_at or obj.finished_at or obj.poisoned_at:
             when = moment(changed)
         else:
@@ -212,7 +214,8 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
     @admin.display(description=gettext_lazy("task"))
     def short_task(self, obj: Run) -> SafeString:
         module, _dot, name = frameworks.task_name(obj.task_path).rpartition(".")
-        label = with_detail(code(name), printable(module))
+        parts = ((part,) for part in printable(module).split("."))
+        label = with_detail(code(name), format_html_join(SafeString(".<wbr>"), "{}", parts))
         return format_html('<span title="{}">{}</span>', printable(obj.task_path), label)
 
     @admin.display(description=gettext_lazy("last error"))

@@ -39,6 +39,7 @@ _ROWS = (
     "tenant_id",
     "queue",
     "held_by",
+    "locked_by",
     "in_front",
     "behind",
     "due_at",

@@ -48,6 +48,7 @@ _RULES: Final[Mapping[Callable[[Figures, Thresholds], Iterator[Problem]], set[Ki
     failures.lasting: {"runs_failing"},
     failures.poisoned: {"runs_poisoned"},
     failures.repeating: {"task_not_runnable", "retry_loop"},
+    failures.snoozing: {"runs_snoozing"},
     schedules.broken: {"schedule_not_firing", "schedule_failing", "schedule_skipping"},
     schedules.unknown: {"schedule_unknown"},
     schedules.unreadable: {"schedules_unchecked"},

@@ -1,4 +1,4 @@
-"""Decides whether a finding names a tenant or a task. It does so only for one that has most of the runs."""
+"""Adds its cause to a finding. A tenant or a task is named only if it has most of the runs."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Final
 
+from tenantfair.db import Database
 from tenantfair.monitoring.completions import read_completions
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Problem
+from tenantfair.runs import blockers
 
 # A task has slowed down if its runs take so many times as long as they did this long ago.
 _SLOWDOWN: Final = 3
@@ -36,6 +38,19 @@ def with_holder(problem: Problem, figures: Figures, longer_than: timedelta) -> P
     task = majority(run.task_path for run in long if held_by in (None, run.scope_key))
     message = f"{problem.message} Long runs{task and ' of '}{task} hold the threads."
     return replace(problem, message=message, task_path=task, held_by=held_by, has_long_runs=True)
+
+
+def with_blocker(problem: Problem, figures: Figures) -> Problem:
+    """Add what in the database keeps workers from reporting or claiming, if anything does."""
+    database, wait = Database(figures.using), problem.wait
+    if wait is None or wait.cause == "no_worker":
+        if not figures.has_workers and blockers.is_read_only(database):
+            message = f"{problem.message} The database is read-only, so workers cannot report or claim."
+            return replace(problem, message=message, is_read_only=True)
+    elif wait.cause == "awaiting_turn" and (session := blockers.locking_session(database, wait.scope_key)):
+        message = f"{problem.message} An open transaction locks the tenant: {session}."
+        return replace(problem, message=message, locked_by=session)
+    return problem
 
 
 def with_slowed_task(problem: Problem, figures: Figures) -> Problem:

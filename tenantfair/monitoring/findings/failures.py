@@ -13,22 +13,24 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
+from itertools import chain
 from typing import Any, Final
 
-from django.db.models import F, QuerySet
+from django.db.models import F, Q, QuerySet
+from django.db.models.functions import Coalesce
 
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, PAST_FAILURES
 from tenantfair.monitoring import activity
-from tenantfair.monitoring.completions import is_pruned
+from tenantfair.monitoring.completions import is_pruned, read_completions
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.culprits import majority
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
 from tenantfair.monitoring.retries import read_repeating
 from tenantfair.runs import serial_keys
-from tenantfair.runs.states import SLICES
+from tenantfair.runs.states import IS_RETRYING, SLICES, database_now
 
 # How many runs a rule examines.
 EXAMINED: Final = 200
@@ -239,13 +241,6 @@ def _of_broken_tasks(figures: Figures, is_strict: bool) -> Iterator[Problem]:
         yield found if is_strict or of_others >= _FEWEST_FAILURES else _contained(found, rows)
 
 
-def _latest_completed(figures: Figures, since: datetime) -> list[tuple[str, datetime]]:
-    """Return the task and the time of the completed runs among the latest finished ones."""
-    finished = SLICES["completed"].of(figures.runs, None).filter(finished_at__gte=since)
-    latest = finished.values_list("task_path", "status", "finished_at")[: 10 * EXAMINED]
-    return [(task_path, at) for task_path, status, at in latest if at and status == "completed"]
-
-
 def _failures(figures: Figures) -> QuerySet[Any]:
     """Return the runs that failed in the last hour with the time `at`, the latest first."""
     failed = figures.runs.filter(HAS_FAILED).annotate(at=FAILED_AT)
@@ -287,7 +282,8 @@ def poisoned(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find unfinished runs that workers give back, or several that have failed four times in a row."""
     columns = ("pk", "task_path", "scope_key", "claim_abandons", "claim_attempts", "claimed_by")
-    rows, is_cut = read_repeating(figures.runs.values(*columns, in_a_row=F("failures") - PAST_FAILURES))
+    history = {"in_a_row": F("failures") - PAST_FAILURES, "since": Coalesce("started_at", "enqueued_at")}
+    rows, is_cut = read_repeating(figures.runs.values(*columns, **history))
     # A worker that holds such a run has its task.
     if given_back := [row for row in rows if row["claim_abandons"] and row["claimed_by"] is None]:
         text = f"Runs whose task no worker could import or call: {_counted(given_back, is_cut)}."
@@ -304,19 +300,47 @@ def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         worst = _of_worst_tenant(looping, figures)
         tenant = worst[0]["scope_key"] if worst else None
         of_others = [row for row in looping if row["scope_key"] != tenant]
-        if not (is_strict or _is_much_of_their_tasks(figures, of_others)):
+        if not is_strict and len(_without_completions(figures, of_others)) < _FEWEST_FAILURES:
             found = _contained(found, looping)
         yield found
 
 
-def _is_much_of_their_tasks(figures: Figures, looping: Sequence[Row]) -> bool:
-    """Return whether the runs are more than the few that loop at any time among many that complete."""
-    if len(looping) < _FEWEST_FAILURES:
-        return False
-    latest = _latest_completed(figures, figures.now - _OLDEST_FAILURE) if figures.among is None else []
-    completed, by_task = Counter(task for task, _ in latest), Counter(row["task_path"] for row in looping)
-    many = (runs for task, runs in by_task.items() if runs > _SMALLEST_FRACTION * (runs + completed[task]))
-    return sum(many) >= _FEWEST_FAILURES
+def snoozing(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find runs that keep putting themselves off while their task completes none. They may only poll."""
+    if figures.among is not None:
+        return
+    snoozes = Q(
+        ~IS_RETRYING,
+        ~Q(wait_until=F("wake_at")),
+        last_attempted_at__gt=figures.now - _RECENT,
+        started_at__lt=F("last_attempted_at") - _RECENT,
+    )
+    # They have no index, but are among the runs whose due time is nearest to now.
+    nearest = (SLICES["scheduled"].of(figures.runs, None), SLICES["queued"].of(figures.runs, None).reverse())
+    seen = [_first(runs.annotate(snoozes=snoozes), "snoozes", "queue_name") for runs in nearest]
+    # The rule for stalls judges a queue that its tasks pause.
+    rows = [
+        row | {"since": figures.now - _RECENT}
+        for row in chain(*seen)
+        if row["snoozes"] and row["queue_name"] not in figures.policy.paused_queues
+    ]
+    if len(rows := _without_completions(figures, rows)) >= _FEWEST_FAILURES:
+        is_cut = EXAMINED in map(len, seen)
+        text = f"Runs that keep snoozing, while their task completes none: {_counted(rows, is_cut)}."
+        yield of_runs("runs_snoozing", rows, text, figures, is_cut=is_cut)
+
+
+def _without_completions(figures: Figures, rows: list[Row]) -> list[Row]:
+    """Return the rows whose task has completed no run, for any tenant, after their time `since`."""
+    if not rows or figures.among is not None:
+        return rows
+    if is_pruned("completed", _RECENT) and _has_activity(figures):
+        recent = activity.series("hour", using=figures.using)[-RECENT_MINUTES:]
+        return [] if any(point.completed for point in recent) else rows
+    completions = read_completions((row["task_path"] for row in rows), figures.using)
+    now = database_now(figures.using)
+    last = {task: now - each.since_last for task, each in completions.items()}
+    return [row for row in rows if last.get(row["task_path"], row["since"]) <= row["since"]]
 
 
 def _first(runs: QuerySet[Run], *columns: str) -> list[Row]:

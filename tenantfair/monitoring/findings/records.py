@@ -40,6 +40,7 @@ WarningKind = Literal[
     "slow_run",
     "workers_behind",
     "long_at_cap",
+    "runs_snoozing",
     "runs_expired",
     "quota_full",
     "old_batch",
@@ -190,6 +191,10 @@ class Problem:
     has_long_runs: bool = False
     # How many times as long as before the runs of `task_path` take, if that causes the backlog.
     slowdown: float = 0
+    # Whether the database refuses writes, which explains missing workers and a stall.
+    is_read_only: bool = False
+    # The session whose open transaction locks the tenant of `wait`.
+    locked_by: str = ""
 
     @property
     def is_warning(self) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from tenantfair.monitoring.figures import Figures
-from tenantfair.monitoring.findings.culprits import majority
+from tenantfair.monitoring.findings.culprits import majority, with_blocker
 from tenantfair.monitoring.findings.records import Problem, Thresholds
 from tenantfair.monitoring.loads import Count
 
@@ -19,7 +19,8 @@ def missing(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         return
     live, least = figures.totals.live_workers, thresholds.min_workers or 0
     if live == 0 < least:
-        yield Problem("no_worker", live, least, f"No worker is alive. Due runs: {figures.totals.due}.")
+        message = f"No worker is alive. Due runs: {figures.totals.due}."
+        yield with_blocker(Problem("no_worker", live, least, message), figures)
     elif live < least:
         yield Problem("too_few_workers", live, least, f"Live workers: {live}, fewer than {least}.")
 

@@ -6,9 +6,10 @@ WITH due AS (
     WHERE run.status = 'running' AND run.wake_at <= statement_timestamp()
     GROUP BY 1, 2, 3
 ),
-described (kind, rank, example) AS (
+described (kind, scope_key, rank, example) AS (
     SELECT
         kind,
+        scope_key,
         sum(number),
         quote_literal(scope_key) || ' has ' || sum(number) || ' due runs, the first since '
         || date_trunc('second', min(since)) || ', in queue ' || string_agg(quote_literal(queue_name), ', ' ORDER BY queue_name)
@@ -18,6 +19,7 @@ described (kind, rank, example) AS (
     UNION ALL
     SELECT
         kind,
+        NULL,
         sum(number),
         'queue ' || quote_literal(queue_name) || ' has ' || sum(number) || ' due runs, the first since '
         || date_trunc('second', min(since))
@@ -25,4 +27,4 @@ described (kind, rank, example) AS (
     WHERE kind = 'queue_unserved'
     GROUP BY kind, queue_name
 )
-SELECT kind, example FROM described ORDER BY rank DESC, example
+SELECT kind, scope_key, example FROM described ORDER BY rank DESC, example

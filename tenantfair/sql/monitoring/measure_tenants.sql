@@ -64,6 +64,7 @@ SELECT
             ORDER BY claimed_at LIMIT %(count_limit)s
         ) AS runs
     ) AS expired,
+    keys.has_keys,
     work.queues,
     work.limits,
     work.due_since,
@@ -92,6 +93,11 @@ CROSS JOIN (
         max(rate_micros) AS rate_micros
     FROM tenantfair_policy
 ) AS lease
+LEFT JOIN LATERAL (
+    SELECT true AS has_keys FROM tenantfair_run
+    WHERE scope_key = part.scope_key AND serial_key IS NOT NULL AND finished_at IS NULL
+    ORDER BY serial_key LIMIT 1
+) AS keys ON true
 -- Due work by queue and by the limit that holds it back. The legacy engine has no limits.
 CROSS JOIN LATERAL (
     SELECT
@@ -113,11 +119,7 @@ CROSS JOIN LATERAL (
                 SELECT wake_at, key_held_since, queue_name FROM tenantfair_run
                 WHERE scope_key = part.scope_key AND tenant_admitted_at IS NULL
                     AND wake_at BETWEEN lane.due_at AND statement_timestamp()
-                    AND (
-                        SELECT true FROM tenantfair_run
-                        WHERE scope_key = part.scope_key AND serial_key IS NOT NULL AND finished_at IS NULL
-                        ORDER BY serial_key LIMIT 1
-                    )
+                    AND keys.has_keys
                 ORDER BY wake_at LIMIT 32
             ) AS oldest
             WHERE oldest.queue_name = lane.queue_name IS NOT FALSE

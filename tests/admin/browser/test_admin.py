@@ -184,6 +184,15 @@ def test_a_laptop_shows_every_column_beside_a_long_id_or_name(page, site, path, 
     assert page.locator(".results").evaluate("box => box.scrollWidth - box.clientWidth") == 0
 
 
+def test_a_laptop_shows_a_whole_name_in_the_list_of_runs(page, site):
+    page.set_viewport_size({"width": 1366, "height": 768})
+    page.goto(site.url("run/?state=failed_or_poisoned"))
+    name = page.locator("#result_list .tenantfair-named bdi").first
+    name.evaluate("name => name.textContent = 'Northern Freight and Storage Limited'")
+
+    assert name.evaluate("name => name.scrollHeight - name.clientHeight") == 0
+
+
 def test_a_violation_of_the_policy_would_be_seen(operator, page):
     page.evaluate("document.body.setAttribute('style', 'color: red')")
 

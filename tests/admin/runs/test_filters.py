@@ -207,3 +207,15 @@ def test_retrying_runs_are_listed_and_named_whether_due_or_not(reader):
     assert retrying == [made["queued"], made["scheduled"]]
     words = [(run, run.word) for run in rows(show(reader, state="due"))]
     assert words == [(made["queued"], "retrying"), (made["ready"], "due"), (fresh, "due")]
+
+
+def test_the_waiting_runs_include_timed_waits_and_show_their_age(admin_client):
+    end, begin = ago(days=-1), ago(days=3)
+    untimed = run_in("waiting", enqueued_at=begin)
+    timed = run_in("scheduled", wake_at=end, wait_until=end, enqueued_at=begin)
+    run_in("scheduled")
+
+    response = admin_client.get(runs_url("?state=waiting"))
+
+    assert list(response.context["cl"].result_list) == [untimed, timed]
+    assert page_of(response).text.count("waiting for a signal enqueued 3 d") == 2

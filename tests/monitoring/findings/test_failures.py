@@ -346,6 +346,39 @@ def test_a_loop_is_a_problem_only_if_it_is_widespread(tenants, in_a_row, complet
     assert levels() == expected
 
 
+@pytest.mark.parametrize(("completed_ago", "problems"), [(30, []), (90, ["retry_loop"])])
+def test_a_loop_is_an_outage_if_its_task_has_completed_nothing_since_it_began(completed_ago, problems):
+    add_runs(list("abcdef"), 1, "scheduled", failures=4, started_at=ago(60))
+    add_runs("acme", 1, "completed", finished_at=ago(completed_ago))
+
+    assert levels()[0] == problems
+
+
+def test_a_loop_is_no_outage_because_completed_runs_were_pruned(keep):
+    keep(completed="0s")
+    add_runs(list("abcdef"), 1, "scheduled", failures=4)
+    assert levels()[0] == ["retry_loop"]
+
+    count(100, 0)
+    assert levels()[0] == []
+
+
+@pytest.mark.parametrize(
+    ("columns", "is_found"),
+    [
+        pytest.param({}, True, id="scheduled"),
+        pytest.param({"wake_at": 0}, True, id="due again"),
+        pytest.param({"started_at": 60}, False, id="young"),
+        pytest.param({"last_attempted_at": 900}, False, id="a long sleep"),
+    ],
+)
+def test_endless_snoozes_are_a_warning(columns, is_found):
+    ages = {"started_at": 3600, "last_attempted_at": 1, "wake_at": -600} | columns
+    add_runs("acme", 5, **{name: ago(age) for name, age in ages.items()})
+
+    assert levels() == ([], [("runs_snoozing", "acme")] * is_found)
+
+
 def busy_site():
     """Let more runs of another task have completed than any rule examines."""
     add_runs("zzz", 1, "completed")

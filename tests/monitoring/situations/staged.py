@@ -18,6 +18,7 @@ from tests.monitoring.situations.table import DAY, MINUTE, OTHERS, RARE, TASK, c
 from tests.monitoring.situations.tasks import BROKEN_SCHEDULE
 from tests.support import tasks
 from tests.support.factories import claim, worker_status
+from tests.support.monitoring.blockers import open_plan_change, read_only
 from tests.support.monitoring.figures import add_runs, ago, were_due
 
 ERRORS = [{"exception_class_path": "builtins.OSError", "traceback": ""}]
@@ -308,3 +309,96 @@ def thirty_tenants_send_long_reports_with_progress():
 
 def a_vendor_throttles():
     refuse_calls(20)
+
+
+# A service that processes documents and sends webhooks. A function may return a context that holds the state.
+
+
+def uploads_wait_at_a_cap():
+    policy.put_override("acme", 2)
+    complete(["acme"], 5)
+    hold_threads(["acme"], 2, 5)
+    add_runs("acme", 300, wake_at=ago(10 * MINUTE))
+
+
+def approvals_wait():
+    end, times = ago(-DAY), {"started_at": ago(10 * MINUTE), "last_attempted_at": ago(MINUTE)}
+    add_runs(OTHERS, 20, "waiting", **times)
+    add_runs(OTHERS, 20, wake_at=end, wait_until=end, **times)
+
+
+def send_webhooks(tenants, each, seconds):
+    runs.enqueue_many(
+        [runs.NewRun(task=tasks.echo, tenant_id=name, serial_key="hook") for name in tenants * each]
+    )
+    Run.objects.filter(finished_at=None).update(task_path=TASK, enqueued_at=ago(seconds))
+
+
+def refuse_webhooks(tenants):
+    send_webhooks(tenants, 5, 3 * MINUTE)
+    first = Run.objects.filter(status="running")
+    first.update(failures=5, errors=ERRORS, started_at=ago(3 * MINUTE), wake_at=ago(-DAY))
+
+
+def one_endpoint_is_down():
+    refuse_webhooks(["acme"])
+    complete(OTHERS, 4)
+
+
+def every_webhook_retries():
+    add_runs(OTHERS, 40, "completed", task_path=TASK, finished_at=ago(4 * MINUTE))
+    refuse_webhooks(["acme", *OTHERS])
+
+
+def endpoints_are_slow():
+    send_webhooks(["acme"], 297, 16 * MINUTE)
+    complete(["acme"], 5)
+    claim()
+
+
+def all_documents_snooze_endlessly():
+    took(5, until=11 * MINUTE)
+    add_runs(OTHERS, 4, "scheduled", task_path=TASK, started_at=ago(10 * MINUTE), last_attempted_at=ago(1))
+
+
+def documents_snooze_and_complete():
+    all_documents_snooze_endlessly()
+    complete(OTHERS, 1)
+
+
+def a_run_is_cancelled_each_minute():
+    complete(OTHERS, 2)
+    for minutes in range(10):
+        add_runs("acme", 1, "cancelled", task_path=TASK, finished_at=ago(minutes * MINUTE))
+
+
+def one_customers_files_are_corrupt():
+    complete(OTHERS, 4)
+    fail(30)
+
+
+def an_api_key_is_revoked():
+    took(5, until=2 * MINUTE)
+    fail(4, OTHERS)
+
+
+def workers_lack_a_new_task():
+    add_runs(OTHERS, task_path="shop.new")
+    drain()
+
+
+def most_login_codes_expire():
+    complete(["acme"], 9)
+    add_runs("acme", 15, task_path=TASK, expires_at=ago(1))
+    assert sum(expire_in_batches(Database("default"))) == 15
+
+
+def the_database_is_read_only():
+    WorkerStatus.objects.update(seen_at=ago(2 * MINUTE))
+    add_runs(OTHERS, wake_at=ago(2 * MINUTE))
+    return read_only()
+
+
+def a_plan_change_is_left_open():
+    add_runs("acme", wake_at=ago(2 * MINUTE))
+    return open_plan_change("acme")

@@ -1,7 +1,7 @@
 """Incidents and healthy situations, with what each must show.
 
 A problem is red: the service fails. A warning is amber: one tenant's trouble, dropped work, a trend, or a
-stop that may still be long work. `staged.py` and `live.py` each have a function for every name.
+stop that may still be long work. `staged.py` and `live.py` each have a function for each of `SITUATIONS`.
 """
 
 from typing import NamedTuple
@@ -121,3 +121,20 @@ HEALTHY = [
     green("thirty_tenants_send_long_reports_with_progress"),
 ]
 SITUATIONS = INCIDENTS + HEALTHY
+# A service that processes documents and sends webhooks. These are only staged.
+STAGED_ONLY = [
+    green("uploads_wait_at_a_cap"),
+    green("approvals_wait"),
+    green("one_endpoint_is_down"),
+    green("documents_snooze_and_complete"),
+    green("a_run_is_cancelled_each_minute"),
+    amber("one_customers_files_are_corrupt", "runs_failing", "TenantFailing", "acme", TASK),
+    red("an_api_key_is_revoked", "failures_rising runs_failing", "RunsFailing", TASK),
+    red("every_webhook_retries", "retry_loop", "RetryLoop", TASK),
+    red("workers_lack_a_new_task", "task_not_runnable", "RunsAbandoned", "shop.new"),
+    amber("most_login_codes_expire", "runs_expired", "RunsExpired", "15", "acme", TASK),
+    amber("all_documents_snooze_endlessly", "runs_snoozing", "RunsSnoozing", "keep snoozing", TASK),
+    red("the_database_is_read_only", "no_worker stalled", "NoWorker", "is read-only"),
+    red("a_plan_change_is_left_open", "stalled", "TenantStalled", "acme", "application 'billing'"),
+    amber("endpoints_are_slow", "long_at_cap", "LongAtLimit", "serial key", "acme"),
+]

@@ -2,12 +2,13 @@
 
 import pytest
 
-from tenantfair import monitoring
+from tenantfair import monitoring, runs
+from tenantfair.models import Run
 from tenantfair.monitoring import findings
 from tests.contrib.celery.conftest import celery_project  # noqa: F401 - a fixture
 from tests.monitoring.situations import live, verdict
 from tests.monitoring.situations.site import Site, shorten_thresholds
-from tests.monitoring.situations.table import SITUATIONS
+from tests.monitoring.situations.table import SITUATIONS, green
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
@@ -37,3 +38,20 @@ def test_real_workers_raise_the_same_alarms(situation, admin_client, settings, m
             site.watch(all_agree, "all agree")
         except AssertionError as error:
             raise error from next(iter(differences), None)
+
+
+@pytest.mark.parametrize("caps", [{}, {"imports": 5}], ids=["advised", "followed"])
+def test_the_advice_for_a_mail_behind_imports_lets_it_start(caps, settings, tmp_path):
+    settings.TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend", "QUEUES": []}}
+    with Site(green("imports"), settings, tmp_path) as site:
+        site.configure(QUEUE_CAPS=caps)
+        site.start_worker()
+        site.enqueue(["acme"], 30, options={"queue_name": "imports"}, seconds=600)
+        site.watch_runs(caps.get("imports", 10), claim_token__isnull=False)
+        site.enqueue(["acme"], options={"priority": 100})
+        mail = Run.objects.get(priority=100).run_id
+
+        if caps:
+            site.watch_runs(1, status="completed")
+        else:
+            site.watch(lambda: "QUEUE_CAPS, such as 5." in runs.explain(mail).advice, "a cap is advised")

@@ -208,6 +208,14 @@ groups:
           summary: Workers lose runs that they are executing.
           description: Unless those runs were cancelled, LEASE_SECONDS is too short or hosts stall.
 
+      - alert: TenantfairHooksFailing
+        expr: sum(increase(tenantfair_worker_events_total{event="hook_error"}[15m])) >= 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Signal receivers or hooks keep raising errors.
+          description: The workers' logs have the tracebacks.
+
       - alert: TenantfairWakeupsLost
         expr: sum(increase(tenantfair_lost_wakeups_total[1h])) > 0
         for: 1m

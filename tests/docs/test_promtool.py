@@ -62,6 +62,7 @@ INCIDENTS = {
     "TenantfairLongPause": found("tenants_paused"),
     "TenantfairClaimsRefused": {'claim_calls_total{result="error"}': "0+60"},
     "TenantfairLeasesLost": {"fences_lost_total": "0+1"},
+    "TenantfairHooksFailing": {'worker_events_total{event="hook_error"}': "0+1"},
     "TenantfairWakeupsLost": {"lost_wakeups_total": "0+1"},
 }
 

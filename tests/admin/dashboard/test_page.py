@@ -27,6 +27,7 @@ from tests.support.admin_pages import (
 )
 from tests.support.db.threads import in_django_thread
 from tests.support.factories import policy_in_force, run_in, worker_status
+from tests.support.monitoring.figures import add_runs, were_due
 
 pytestmark = pytest.mark.django_db
 
@@ -461,3 +462,12 @@ def test_a_start_while_the_page_is_read_is_in_none_of_its_figures(staff: Client,
 
     assert len(dashboard(staff).context["shares"]["rows"]) == 1
     assert Run.objects.count() == 2
+
+
+@pytest.mark.parametrize("snoozing", [0, 5])
+def test_a_backlog_that_only_snoozes_is_not_said_to_drain(admin_client, snoozing):
+    add_runs("acme", 3)
+    add_runs("acme", snoozing, "scheduled", started_at=ago(seconds=3600), last_attempted_at=ago(seconds=1))
+    were_due([30, 20, 10])
+
+    assert ("drains in about" in page_of(admin_client.get(DASHBOARD_URL)).text) == (not snoozing)

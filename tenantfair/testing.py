@@ -12,7 +12,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict, fields, replace
+from dataclasses import fields, replace
 from datetime import datetime, timedelta
 from itertools import chain
 from typing import Any, get_args
@@ -228,7 +228,7 @@ def _stored_end(given: EndState | Ended) -> str:
     ended = given if isinstance(given, Ended) else Ended(state=given, run_id=new_run_id())
     if ended.state not in get_args(EndState):
         raise InvalidRun(f"ended is one of {', '.join(get_args(EndState))}, not {ended.state!r}")
-    return stored_end(ended.state, ended.run_id, ended.error and asdict(ended.error))
+    return stored_end(ended)
 
 
 def _is_same_call(task: AnyTask, run: RunView, args: Any = None, kwargs: Any = None) -> bool:

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field
-from typing import Any, Literal
+from dataclasses import asdict, dataclass, field
+from datetime import datetime
+from typing import Literal
 from uuid import UUID
+
+from django.conf import settings
+from django.utils import timezone
 
 from tenantfair.compat import TaskError
 from tenantfair.execution.results import task_errors
@@ -20,15 +24,24 @@ class Ended:
     state: EndState
     run_id: UUID
     error: TaskError | None = field(default=None, repr=False)
+    at: datetime = field(default_factory=timezone.now)
 
 
 def read_end(text: str) -> Ended:
     """Decode the `ended` of a lease."""
     stored = json.loads(text)
     errors = [] if stored["state"] == "completed" else task_errors([stored["error"]])
-    return Ended(state=stored["state"], run_id=UUID(stored["run_id"]), error=next(iter(errors), None))
+    at = datetime.fromisoformat(stored["at"])
+    return Ended(
+        state=stored["state"],
+        run_id=UUID(stored["run_id"]),
+        error=next(iter(errors), None),
+        at=at
+        if settings.USE_TZ or timezone.is_naive(at)
+        else timezone.make_naive(at, timezone.get_default_timezone()),
+    )
 
 
-def stored_end(state: str, run_id: UUID, error: Any) -> str:
+def stored_end(ended: Ended) -> str:
     """Return the `ended` of a lease that no database has granted."""
-    return json.dumps({"state": state, "run_id": str(run_id), "error": error})
+    return json.dumps(asdict(ended), default=str)

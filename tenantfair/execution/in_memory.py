@@ -22,7 +22,7 @@ from tenantfair.core.task_options import options_of
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.db.transactions import kept_usable
 from tenantfair.execution.context import Attempt, LeaseMonitor
-from tenantfair.execution.ended import stored_end
+from tenantfair.execution.ended import Ended, EndState, stored_end
 from tenantfair.execution.execute import Steps
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.results import change, from_lease, task_errors
@@ -136,8 +136,9 @@ def _after_end(ended: _Run, on_end: AnyTask) -> _Run:
     lease = ended.lease
     new = NewRun(task=on_end, args=lease.args, kwargs=lease.kwargs, tenant_id=lease.tenant_id or TENANTLESS)
     run = _runs[str(create(new).run_id)]
-    state = "completed" if ended.result.status == TaskResultStatus.SUCCESSFUL else "failed"
-    run.lease = run.lease._replace(ended=stored_end(state, lease.run_id, next(reversed(lease.errors), None)))
+    state: EndState = "completed" if ended.result.status == TaskResultStatus.SUCCESSFUL else "failed"
+    end = Ended(state=state, run_id=lease.run_id, error=next(reversed(ended.result.errors), None))
+    run.lease = run.lease._replace(ended=stored_end(end))
     # As in the database, no later end overtakes it.
     run.result, run.serial_key = from_lease(on_end, run.lease), "end"
     return run

@@ -179,11 +179,13 @@ class BulkCommand(ConfirmedCommand):
     def _spell_out(self, filters: dict[str, Any], options: Mapping[str, Any], aliases: Sequence[str]) -> None:
         """Replace a task's short name by its path, and say on standard error what is selected."""
         census: selected.Census = Counter()
+        spared = 0
         for alias in aliases:
             # The action meets the same error, and reports it.
             with suppress(CommandError), exit_codes():
                 chosen = select(self.transition, **{"tenant_id": None, **filters})
                 census += chosen.census(databases.get(checked_alias(alias)))
+                spared += chosen.count_spared(databases.get(alias))
         if isinstance(name := filters["task"], str) and name:
             tasks = {task for task, _ in census}
             filters["task"] = selected.resolve_task(name, tasks)
@@ -192,7 +194,7 @@ class BulkCommand(ConfirmedCommand):
         elif name is not None:  # A `Task` from `call_command()`, whose backend may select a database.
             return
         if options["verbosity"] > 0 or options["interactive"]:
-            for line in selected.describe(census, filters):
+            for line in selected.describe(census, filters, spared):
                 self.stderr.write(line, style_func=str)
 
     def _prepare(

@@ -45,7 +45,7 @@ def task_hint(name: str, tasks: Collection[str]) -> str:
     return f"{warning} The other filters match runs of {_listed(sorted(tasks))}." if tasks else warning
 
 
-def describe(census: Census, filters: Mapping[str, Any]) -> list[str]:
+def describe(census: Census, filters: Mapping[str, Any], spared: int) -> list[str]:
     """Return the lines that say how many runs are selected, in which states and of which tasks."""
     words: Counter[str] = Counter()
     tasks: Counter[str] = Counter()
@@ -58,6 +58,8 @@ def describe(census: Census, filters: Mapping[str, Any]) -> list[str]:
         states = ", ".join(f"{words[word]:,} {_spelled(word)}" for word in get_args(Word) if words[word])
         names = _listed([f"{task} ({number:,})" for task, number in tasks.most_common()])
         lines.append(f"Selected {counted(words.total())}: {states}. Tasks: {names}.")
+    if spared:
+        lines.append(f"Spared {counted(spared)} of on_end tasks. To cancel those too, name their --task.")
     if "waiting" in _given(filters["state"]):
         lines.append(
             '"waiting" selects runs that wait for a signal or a key. Runs that wait to start are "due".'

@@ -41,14 +41,13 @@ def expire_in_batches(database: Database, now: datetime | None = None) -> Iterat
         for page in _late_tenants(database, now):
             for scope_key in page:
                 try:
-                    expired = _expire(database, scope_key, now)
+                    expired, may_be_cut = _expire(database, scope_key, now)
+                    has_more |= may_be_cut
                 except DatabaseError as error:
                     is_busy = sqlstates.sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE
                     if not is_busy and sqlstates.is_unavailable(error):
                         raise
                     expired, refusal = 0, refusal if is_busy else error
-                # Only such a step can have stopped at one of its two limits.
-                has_more |= expired >= min(_BATCH_RUNS, BATCHES_PER_COMMIT)
                 yield expired
             yield 0
     if refusal is not None:
@@ -66,13 +65,14 @@ def _late_tenants(database: Database, now: datetime | None) -> Iterator[list[str
         first = f"{rows[-1][0]}\x01"  # the least text that follows
 
 
-def _expire(database: Database, scope_key: str, now: datetime | None) -> int:
+def _expire(database: Database, scope_key: str, now: datetime | None) -> tuple[int, bool]:
+    """Return how many runs one step has cancelled, and whether it may have stopped at one of its limits."""
     params = {"scope_key": scope_key, "now": now, "limit": _BATCH_RUNS, "error": json.dumps(EXPIRY_ERROR)}
     with database.short_transaction():
         rows = database.rows("expire_runs", {**params, "batches": BATCHES_PER_COMMIT})
-        announcing.cancelled(rows, database.alias, expired=True)
+        announcing.cancelled([row[:3] for row in rows], database.alias, expired=True)
         if expired := len(rows):
             # A slot may be free now, or a batch may go on.
             wakeups.request(database.alias)
     metrics.increment("tenantfair_expired_runs_total", expired)
-    return expired
+    return expired, expired >= min(_BATCH_RUNS, BATCHES_PER_COMMIT) or any(on_end for *_, on_end in rows)

@@ -209,7 +209,9 @@ def _with_waits(explanations: list[Explanation], database: Database) -> list[Exp
         if (run := runs.get(why.run_id)) is None:
             return why
         if run.awaits_key:
-            return replace(why, awaits_key=True, in_front=serial_keys.run_in_front(database, run))
+            in_front = serial_keys.run_in_front(database, run)
+            is_held = serial_keys.is_held_for_move(database, run.scope_key)
+            return replace(why, awaits_key=True, in_front=in_front, awaits_move=is_held)
         if why.reason == "poisoned" and run.serial_key:
             return replace(why, behind=serial_keys.count_behind(database, [run.pk]))
         return replace(why, awaits_signal=why.reason == "scheduled" and run.awaits_signal)

@@ -79,6 +79,8 @@ class Explanation:
     # Whether a waiting run waits for its serial key, and the run in front, which holds that or gets it next.
     awaits_key: bool = False
     in_front: UUID | None = None
+    # Whether the key is not passed on, because the tenant is held for a move.
+    awaits_move: bool = False
     # How many runs wait for the serial key of a poisoned run, up to 10,000.
     behind: int | None = None
     # Whether a signal would wake a scheduled run.
@@ -311,6 +313,10 @@ def _key(why: Explanation) -> Iterator[str]:
         yield _("No run of this tenant is due. At least one waits for its serial key.")
     if why.in_front is not None:
         yield _("The run %s is in front of it.") % why.in_front
+    if why.awaits_move:
+        yield _(
+            "The tenant is held for a move, so new runs with a key wait until that is finished or undone."
+        )
 
 
 def behind_sentence(behind: int) -> str:

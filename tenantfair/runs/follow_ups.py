@@ -40,7 +40,7 @@ def create_in_batches(database: Database) -> Iterator[int]:
         # As in a test. The keys of its own debounced runs must not look free.
         database.execute("take_keys")
     for shares in turns.rounds(database, "absorbed_ids", _BATCH):
-        yield from _follow_up(database, [pk for share in sorted(shares.values()) for pk in share])
+        yield from _follow_up(database, sorted(shares.values()))
 
 
 def count_ends(database: Database, scope_key: str) -> int:
@@ -48,7 +48,9 @@ def count_ends(database: Database, scope_key: str) -> int:
     return int(database.value("count_ends", {"scope_key": scope_key}))
 
 
-def _follow_up(database: Database, ids: list[int]) -> Iterator[int]:
+def _follow_up(database: Database, shares: list[list[int]]) -> Iterator[int]:
+    share_of = {pk: share for share in shares for pk in share}
+    ids = list(share_of)
     while ids:
         passed = 0
         try:
@@ -62,6 +64,10 @@ def _follow_up(database: Database, ids: list[int]) -> Iterator[int]:
             if not passed or sqlstates.is_unavailable(error):
                 raise
             created = 0
+        if passed < len(ids[:_BATCH]) and (done := (share := share_of[ids[passed]]).index(ids[passed])):
+            # The call has stopped inside a share, whose rest waits for the next round.
+            passed += len(share) - done
+            del share[done:]
         del ids[:passed]
         yield created
 

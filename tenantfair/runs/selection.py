@@ -28,6 +28,7 @@ from tenantfair.runs.states import (
     State,
     Transition,
     Word,
+    ids_in_states,
     indexes_of,
     is_in,
     is_named,
@@ -49,17 +50,27 @@ class Selection:
     def on(self, database: Database) -> tuple[QuerySet[Run], dict[str, Any]]:
         """Return the matching runs of one database, and the filters with an age converted to a time."""
         runs, filters = self._of_any_task(database)
+        runs = runs.filter(self._not_spared())
         return runs.filter(task_path=filters["task"]) if "task" in filters else runs, filters
 
     def census(self, database: Database) -> Counter[tuple[str, str]]:
         """Count the runs that match all filters but the task, by task and `Word`."""
-        runs = self._of_any_task(database)[0].filter(is_in(self.transition.states))
+        runs = self._of_any_task(database)[0].filter(is_in(self.transition.states), self._not_spared())
         groups = runs.values_list("task_path", WORD_EXPRESSION).annotate(number=Count("*"))
         census: Counter[tuple[str, str]] = Counter()
         with plans.index_scans_only(database.alias):
             for index in indexes_of(self.transition.states):
                 census.update({(task, word): number for task, word, number in groups.filter(index)})
         return census
+
+    def count_spared(self, database: Database) -> int:
+        """Count the runs of `on_end` tasks that match the filters, and are left out."""
+        if not (kept := self._not_spared()):
+            return 0
+        return len(ids_in_states(self._of_any_task(database)[0].exclude(kept), self.transition.states))
+
+    def _not_spared(self) -> Q:
+        return not_spared(self.transition, names_task="task" in self.filters)
 
     def _of_any_task(self, database: Database) -> tuple[QuerySet[Run], dict[str, Any]]:
         runs = Run.objects.using(database.alias).filter(self.condition)
@@ -92,7 +103,6 @@ def select(
         condition &= Q(scope_key=scope_key)
     if task is not None:
         filters["task"] = _task_path(task)
-    condition &= not_spared(transition, names_task=task is not None)
     if state is not None:
         filters["state"] = _states(transition, state)
         # A retry reaches retrying runs only if it names them.

@@ -11,11 +11,12 @@ from typing import Final
 from uuid import UUID
 
 from django.db import DatabaseError
-from django.db.models import QuerySet
+from django.db.models import Q, QuerySet
 
+from tenantfair import databases
 from tenantfair.claim.records import Lease
 from tenantfair.db import Database, plans, sqlstates, wakeups
-from tenantfair.models import Run
+from tenantfair.models import Partition, Run
 from tenantfair.runs import turns
 
 # The runs behind a holder are counted up to this number.
@@ -84,6 +85,13 @@ def run_in_front(database: Database, run: Run) -> UUID | None:
     if held_since is None:
         first = cancelled_holders(database, run.scope_key).get(key, first)
     return None if first == run.run_id else first
+
+
+def is_held_for_move(database: Database, scope_key: str) -> bool:
+    """Return whether a move keeps the tenant's keys from passing to new runs."""
+    held = Q(moving_from__isnull=False) | Q(move_state__has_key="held_on")
+    tenant = Partition.objects.using(database.alias).filter(held, scope_key=scope_key)
+    return len(databases.aliases()) > 1 and tenant.exists()
 
 
 def count_behind(database: Database, holders: Sequence[int]) -> int:

@@ -14,11 +14,14 @@ def rounds(database: Database, listing: str, share: int, **params: Any) -> Itera
     The statement `listing` returns a scope key and an array of items for each tenant that is not in its
     parameter `known`. It runs before each round, so work that comes up meanwhile joins in. The pass ends with
     the backlogs that it found first, because a steady stream would never let it end.
+
+    The items that the caller deletes from the end of a share come again in the next round.
     """
     backlogs: dict[str, list[Any]] = dict(database.rows(listing, {**params, "known": []}))
-    longest = max(map(len, backlogs.values()), default=0)
-    for done in range(0, longest, share):
-        if done:
-            backlogs = {key: items[share:] for key, items in backlogs.items() if len(items) > share}
+    first = set(backlogs)
+    while first:
+        shares = {key: items[:share] for key, items in backlogs.items()}
+        yield shares
+        backlogs = {key: rest for key, items in backlogs.items() if (rest := items[len(shares[key]) :])}
+        if first := first & backlogs.keys():
             backlogs = dict(database.rows(listing, {**params, "known": list(backlogs)})) | backlogs
-        yield {key: items[:share] for key, items in backlogs.items()}

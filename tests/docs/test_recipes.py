@@ -5,7 +5,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -119,6 +119,8 @@ def test_a_refused_run_waits_keeps_its_place_and_gives_up(summaries, header, sec
     assert [outcome.lease.args for outcome in drain(now="1m")] == [["huge"]] * 10 + [["small"]]
     assert (runs.get(huge.id).state, runs.get(small.id).result) == ("failed", "short")
     assert summaries.time.sleep.call_count == 9 * seconds
+    runs.retry(huge.id)
+    assert len(drain(now="2m")) == 10
 
 
 def test_a_request_above_the_largest_takes_no_tokens(recipes, django_assert_num_queries):
@@ -164,6 +166,21 @@ def test_the_progress_bar_shows_only_the_tenants_own_runs(recipes, client):
     with tenant("globex"):
         assert client.get(url).status_code == client.post(url).status_code == 404
     assert Run.objects.get().finished_at is None
+
+
+@pytest.mark.urls("shop.urls")
+def test_an_older_end_that_is_retried_leaves_the_row_alone(recipes, client):
+    with tenant("acme"):
+        url = client.post("/exports/").url
+        run = Run.objects.get()
+        Run.objects.update(status="failed", wake_at=None, finished_at=timezone.now())
+        with patch("shop.exports.Export", Mock(**{"objects.filter.side_effect": DoNotRetry})):
+            (failed_mark,) = drain()
+        for run_id in (run.run_id, failed_mark.lease.run_id):
+            runs.retry(run_id)
+            assert drain()
+        run.delete()
+        assert client.get(url).text == "completed"
 
 
 def test_an_async_view_enqueues_an_async_task(rf, admin_user):

@@ -52,3 +52,10 @@ def test_an_earlier_version_can_neither_open_nor_deliver_a_shipment_with_on_end(
 
     move_until("_deliver")
     assert partition("default").move_state["batch"]["periodic_tasks"] is True
+
+
+def test_an_end_that_waits_for_a_move_says_so():
+    run_id = enqueue(using="default")
+    move(hold_only=True)
+    assert [outcome.lease.run_id for outcome in drain()] == [run_id]
+    assert "held for a move" in str(runs.explain(Run.objects.get(ended__isnull=False).run_id))

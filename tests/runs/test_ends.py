@@ -2,8 +2,10 @@
 
 import pickle
 from datetime import timedelta
+from secrets import token_hex
 
 import pytest
+from django.core.management import call_command
 from django.db import transaction
 from django.urls import reverse
 from django.utils import timezone
@@ -16,7 +18,7 @@ from tenantfair.db import Database
 from tenantfair.exceptions import BacklogFull, InvalidRun
 from tenantfair.execution import Ended
 from tenantfair.models import PeriodicTask, Policy, Run
-from tenantfair.runs import NewRun, follow_ups
+from tenantfair.runs import NewRun, expiring, follow_ups
 from tenantfair.testing import assert_enqueued, drain, make_context
 from tests.runs.test_follow_ups import request
 from tests.support.admin_pages import page_of, person, run_url
@@ -271,6 +273,15 @@ def test_it_starts_before_its_tenants_backlog(own, others):
 # Limits and bulk actions
 
 
+def test_large_arguments_make_a_tenants_turns_shorter():
+    for _ in range(10):
+        enqueue(token_hex(110_000), expires=LONG_AGO)
+    enqueue(tenant="globex", expires=LONG_AGO)
+
+    assert list(filter(None, expiring.expire_in_batches(DATABASE))) == [2, 1, 2, 2, 2, 2]
+    assert list(follow_ups.create_in_batches(DATABASE)) == [5, 1, 5]
+
+
 def test_a_pause_holds_it_back(told):
     policy.pause("acme")
     runs.cancel(enqueue())
@@ -290,11 +301,13 @@ def test_a_full_backlog_refuses_neither_it_nor_what_it_enqueues():
     assert [outcome.lease.task_path for outcome in drain()] == [announce.module_path, echo.module_path]
 
 
-def test_a_bulk_cancel_spares_it_unless_it_names_the_task():
+def test_a_bulk_cancel_spares_it_unless_it_names_the_task(capsys):
     runs.cancel(enqueue())
     follow_ups.create_all(DATABASE)
     for filters in ({"tenant_id": "acme"}, {"queue": "default"}, {"state": "due"}, {"task": process}):
         assert runs.cancel_many(**filters).matched == 0
+    call_command("tenantfair_cancel", "--tenant=acme", "--dry-run")
+    assert "Spared 1 run of on_end tasks" in capsys.readouterr().err
     assert runs.cancel_many(task=mark).changed == 1
 
 
@@ -305,7 +318,9 @@ def test_so_does_the_admins(query, state):
     follow_ups.create_all(DATABASE)
     client = person("view_run", "cancel_run")
     url = f"{reverse('admin:tenantfair_run_cancel_matching')}?scope=acme{query}"
-    client.post(url, page_of(client.get(url)).fields)
+    confirmation = page_of(client.get(url))
+    assert ("on_end tasks are left alone" in confirmation.text) == (not query)
+    client.post(url, confirmation.fields)
     assert assert_enqueued(mark)[0].state == state
 
 

@@ -387,7 +387,8 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
 
     filters = filters.searching(visible, in_payload=page.has_payload_permission(request))
     matching = _confirmed_runs(visible, filters, progress.asked_at)
-    matching = matching.filter(not_spared(action.transition, names_task=bool(filters.task)))
+    allowed = not_spared(action.transition, names_task=bool(filters.task))
+    matching, spared = matching.filter(allowed), matching.exclude(allowed)
     list_url = page.url("changelist", query=_query(request))
     batch_ids = _whole_batches(matching, filters) if action is CANCEL else []
     if request.method == "POST":
@@ -407,6 +408,8 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
 
     remaining = change_all(action.transition, matching, after=progress.after, dry_run=True)
     notes = [action.explanation, _("Runs that are enqueued or fail from now on are left alone.")]
+    if allowed and states.ids_in_states(spared.using(current_alias()), action.transition.states):
+        notes.append(_("The runs of on_end tasks are left alone, unless you filter by their task."))
     if batch_ids:
         notes.append(_("Their batches are cancelled too, so nothing follows them."))
     if remaining.key_taken:

@@ -41,6 +41,7 @@ DECLARE
     v_run     jsonb;
     v_columns text;
     v_id      bigint;
+    v_bytes   bigint := 0;
 BEGIN
     IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT, INSERT, UPDATE'::text) THEN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
@@ -65,7 +66,7 @@ BEGIN
         ) AS found ON true
         ORDER BY given.place
     LOOP
-        IF v_next.will_be_seen IS NULL AND v_next.scope_key <> v_scope THEN
+        IF v_next.will_be_seen IS NULL AND (v_next.scope_key <> v_scope OR v_bytes > 1000000) THEN
             passed := v_next.place - 1;
             RETURN;
         END IF;
@@ -91,6 +92,7 @@ BEGIN
                     );
                 END IF;
                 created := created + 1;
+                v_bytes := v_bytes + octet_length(v_run::text);
                 v_scope := v_next.scope_key;
             ELSIF v_next.will_be_seen AND v_next.expires_at < coalesce(v_run ->> 'expires_at', 'infinity')::timestamptz
                 AND NOT tenantfair_is_covered(v_next.id)
@@ -272,7 +274,7 @@ BEGIN
         'status', 'waiting',
         'serial_key', v_key,
         'enqueued_at', clock_timestamp(),
-        'ended', pg_catalog.jsonb_build_object('state', v_state, 'run_id', NEW.run_id, 'error', v_error)
+        'ended', pg_catalog.jsonb_build_object('state', v_state, 'run_id', NEW.run_id, 'error', v_error, 'at', clock_timestamp())
     ));
     -- For the link on the run's page.
     UPDATE tenantfair_run SET on_end = on_end || pg_catalog.jsonb_build_object('run_id', v_run_id) WHERE id = NEW.id;

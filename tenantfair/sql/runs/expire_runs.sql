@@ -18,7 +18,8 @@ SET
     updated_at = statement_timestamp()
 WHERE id = ANY (ARRAY (
     WITH late AS (
-        SELECT id, batch_id FROM tenantfair_run
+        SELECT id, batch_id, CASE WHEN on_end IS NULL THEN 0 ELSE pg_column_size(args) + pg_column_size(kwargs) END AS bytes
+        FROM tenantfair_run
         WHERE scope_key = %(scope_key)s::text
             AND expires_at <= coalesce(%(now)s::timestamptz, statement_timestamp())
             AND started_at IS NULL AND finished_at IS NULL
@@ -27,7 +28,11 @@ WHERE id = ANY (ARRAY (
         LIMIT %(limit)s::integer
         FOR NO KEY UPDATE SKIP LOCKED
     )
-    SELECT id FROM late
-    WHERE batch_id IS NULL OR batch_id IN (SELECT DISTINCT batch_id FROM late ORDER BY batch_id LIMIT %(batches)s::integer)
+    SELECT id FROM (
+        SELECT id, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before FROM late
+        WHERE batch_id IS NULL OR batch_id IN (SELECT DISTINCT batch_id FROM late ORDER BY batch_id LIMIT %(batches)s::integer)
+    ) AS allowed
+    -- The record of an end copies the arguments. These are their compressed sizes.
+    WHERE bytes_before < 250000
 ))
-RETURNING run_id, tenant_id, backend
+RETURNING run_id, tenant_id, backend, on_end IS NOT NULL

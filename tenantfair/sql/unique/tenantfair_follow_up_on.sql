@@ -2,7 +2,8 @@
 -- start is deleted. Of those that wait for a run under way, one stays. Returns how many of the ids it has passed, and
 -- the number of new runs. A recorded end (tenantfair_run_ended) is such an enqueue whose key is always free.
 --
--- A call inserts runs of one tenant only, so that a locked count fails no other tenant's commit.
+-- A call inserts runs of one tenant only, so that a locked count fails no other tenant's commit. It also stops after
+-- a megabyte, so that large arguments don't make a tenant's turn long.
 CREATE OR REPLACE FUNCTION tenantfair_follow_up_on(p_ids bigint[], OUT passed integer, OUT created integer)
     LANGUAGE plpgsql
     SECURITY DEFINER
@@ -19,6 +20,7 @@ DECLARE
     v_run     jsonb;
     v_columns text;
     v_id      bigint;
+    v_bytes   bigint := 0;
 BEGIN
     IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT, INSERT, UPDATE'::text) THEN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
@@ -43,7 +45,7 @@ BEGIN
         ) AS found ON true
         ORDER BY given.place
     LOOP
-        IF v_next.will_be_seen IS NULL AND v_next.scope_key <> v_scope THEN
+        IF v_next.will_be_seen IS NULL AND (v_next.scope_key <> v_scope OR v_bytes > 1000000) THEN
             passed := v_next.place - 1;
             RETURN;
         END IF;
@@ -69,6 +71,7 @@ BEGIN
                     );
                 END IF;
                 created := created + 1;
+                v_bytes := v_bytes + octet_length(v_run::text);
                 v_scope := v_next.scope_key;
             ELSIF v_next.will_be_seen AND v_next.expires_at < coalesce(v_run ->> 'expires_at', 'infinity')::timestamptz
                 AND NOT tenantfair_is_covered(v_next.id)

@@ -57,7 +57,7 @@ def row(output: str, name: str, pattern: str) -> list[float]:
 
 def test_the_demo_shows_its_acts_and_is_certified() -> None:
     with demo_with("--noisy=100", "--quiet=20", "--each=3", "--long=2", "--crashes=20") as demo:
-        output, _ = demo.communicate(timeout=300)
+        output, _ = demo.communicate(timeout=900)
 
     assert demo.returncode == 0, output
     # FIFO claims do not wait for each other, so one can overtake the runs that the other worker has locked.

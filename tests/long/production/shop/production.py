@@ -13,7 +13,7 @@ from shop.settings import DATABASES, INSTALLED_APPS, TENANTFAIR
 DEBUG = False
 ALLOWED_HOSTS = ["127.0.0.1"]
 INSTALLED_APPS += ["shop"]
-DATABASES["default"] |= {"ATOMIC_REQUESTS": True, "OPTIONS": {"pool": True}}
+DATABASES["default"] |= {"ATOMIC_REQUESTS": True, "CONN_MAX_AGE": 0, "OPTIONS": {"pool": True}}
 CACHES = {
     "default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": os.environ["REDIS_URL"]}
 }

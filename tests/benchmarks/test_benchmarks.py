@@ -8,7 +8,6 @@ import pytest
 
 from tests.benchmarks import chart, computing, fairness, harness, workers, workloads
 from tests.benchmarks.__main__ import main
-from tests.benchmarks.adapters import KEPT_CONNECTIONS
 from tests.benchmarks.report import Row, ratio
 from tests.support.releases import LAST_RELEASE
 
@@ -69,9 +68,10 @@ def test_the_quick_start_is_measured_with_the_readmes_settings_alone():
     with harness.start(0.005) as bench, bench.scope():
         chosen = bench.quick_start().chosen_settings()
         assert f"TENANTFAIR = {json.dumps(chosen['TENANTFAIR'])}" in (harness.ROOT / "README.md").read_text()
-        assert set(chosen["DATABASES"]["default"]) == {"ENGINE", "NAME", "USER", "HOST", *KEPT_CONNECTIONS}
-        for key, value in KEPT_CONNECTIONS.items():
-            assert f'"{key}": {value}' in (harness.ROOT / "README.md").read_text()
+        database, kept = chosen["DATABASES"]["default"], ("CONN_MAX_AGE", "CONN_HEALTH_CHECKS")
+        assert set(database) == {"ENGINE", "NAME", "USER", "HOST", *kept}
+        for key in kept:
+            assert f'"{key}": {database[key]}' in (harness.ROOT / "README.md").read_text()
         try:
             rows = list(workloads.defaults(bench))
         except harness.NotRun as reason:

@@ -259,7 +259,7 @@ class _Execution:
                 entered.enter_context(hooks.attempt_context(self.backend, tenant_id))
             except AttemptEnded as ended:  # it got no turn for its query
                 return ended.outcome
-            except BaseException as error:
+            except BaseException as error:  # like a task's, any error of the context fails one attempt
                 if isinstance(outcome := self._retry(error), Retry | Failed):
                     hooks.count_error()
                 return outcome
@@ -275,7 +275,7 @@ class _Execution:
         """Leave the backend's context. An error fails the attempt, because it may be that of a commit."""
         try:
             entered.close()
-        except BaseException as error:
+        except BaseException as error:  # the project's code, whose SystemExit must not end the worker
             if isinstance(outcome, Retry | Failed):
                 hooks.report(error, self._hook_facts)
                 return outcome  # the task's own error came first, and has been announced

@@ -4,7 +4,7 @@ from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES, REASONS, WORDING
 
 
 def test_every_reason_has_a_row() -> None:
-    assert WORDING.keys() == {*REASONS, *CAUSES}
+    assert tuple(WORDING) == (*REASONS, "behind_key")
 
 
 def test_every_cause_has_a_label() -> None:

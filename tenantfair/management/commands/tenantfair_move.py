@@ -40,7 +40,8 @@ class Command(ConfirmedCommand):
         parser.add_argument(
             "--hold-only",
             action="store_true",
-            help="only keep the tenant from starting runs on the target; do this before you switch the map",
+            help="only keep the tenant from starting runs on the target; do this before you switch the map."
+            " New runs with a serial key, and those of on_end tasks, then wait for the end of the move",
         )
         add_timeout_argument(parser)
         parser.add_argument("--dry-run", action="store_true", help="check and count only, change nothing")

@@ -15,7 +15,7 @@ def account_of(request):
 
 
 def write_page(export_id, number):
-    time.sleep(0.1)
+    time.sleep(0.1)  # the work, so that a cancel can meet a running export
 
 
 def call_model(text):

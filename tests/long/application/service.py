@@ -56,7 +56,7 @@ class Handler(BaseHTTPRequestHandler):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         with self.server.lock:
             status = (self.server.model if self.path == "/model" else self.server.event)(**body)
-        time.sleep(SECONDS_A_CALL * (status == 200))
+        time.sleep(SECONDS_A_CALL * (status == 200))  # the service's slowness
         with suppress(ConnectionError):
             self.send_response(status)
             self.send_header("Retry-After", "3")

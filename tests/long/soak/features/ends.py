@@ -42,7 +42,7 @@ def process(context, fails):
     with record.execution(context):
         if fails and not context.task_result.errors:
             raise DoNotRetry
-        time.sleep(0.2)
+        time.sleep(0.2)  # the work, so that a cancel or a kill can meet a running task
 
 
 def prepare(soak):
@@ -56,7 +56,7 @@ def act_upload(soak, rng):
         documents = [runs.NewRun(task=process, tenant_id=tenant, **it) for it in kinds]
         with soak.trying():
             runs.enqueue_many(documents)
-        time.sleep(rng.uniform(0, 1))
+        time.sleep(rng.uniform(0, 1))  # so that the retry and the cancel meet runs in any state
         soak.persist(runs.retry_many, tenant_id=tenant, task=process)
         if rng.random() < 0.5:
             cancel(soak, tenant)

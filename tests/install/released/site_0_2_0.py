@@ -418,9 +418,10 @@ def batch_results(batch_id):
 def start_worker():
     """Start a worker that runs until this process ends."""
 
-    def observe(event, **_):
-        if event == "run_settled":
-            settled.put(event)
+    def observe(event, **facts):
+        # During a slow claim, the other database can take the threads. The run is then claimed again.
+        if event == "run_settled" and facts["outcome"] != "released":
+            settled.put(facts["outcome"])
 
     options = {"until_idle": False, "queues": ["mail"], "interval": 0.1, "on_event": observe}
     threading.Thread(target=work, kwargs=options, daemon=True).start()
@@ -428,8 +429,9 @@ def start_worker():
 
 def run_on_that_worker():
     run_id = enqueue("worker", queue_name="mail")
-    settled.get(timeout=60)
-    return runs.get(run_id).result
+    outcome = settled.get(timeout=60)
+    run = runs.get(run_id)
+    return run.result if outcome == "completed" else [outcome, run.errors]
 
 
 def results(ids):

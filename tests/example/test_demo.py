@@ -55,6 +55,7 @@ def row(output: str, name: str, pattern: str) -> list[float]:
     return [float(number) for number in found.groups()]
 
 
+@pytest.mark.alone
 def test_the_demo_shows_its_acts_and_is_certified() -> None:
     with demo_with("--noisy=100", "--quiet=20", "--each=3", "--long=2", "--crashes=20") as demo:
         output, _ = demo.communicate(timeout=900)

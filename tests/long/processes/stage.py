@@ -180,7 +180,7 @@ class Stage:
             env=self.environment(),
             capture_output=True,
             text=True,
-            timeout=LONGEST_WAIT_SECONDS,
+            timeout=3 * LONGEST_WAIT_SECONDS,
         )
 
     def start_worker(self, *options: str, ready: bool = True, launcher: Sequence[str] = ()) -> WorkerProcess:

@@ -9,6 +9,7 @@ from tests.long.processes.stage import ROOT, require_init
 from tests.long.soak.features.moves import ORDERS
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize(("pool", "as_init"), [("threads", False), ("threads", True), ("processes", True)])
 def test_every_feature_at_once_breaks_no_rule(pool, as_init):
     command = [sys.executable, "-m", "tests.long.soak", "--seed=1", "--seconds=20", f"--pool={pool}"]

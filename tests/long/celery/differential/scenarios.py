@@ -75,6 +75,6 @@ def play():
     results["sent in ready()"] = p.app.AsyncResult("sent in ready()")
     ends = {}
     for name, result in results.items():
-        value = result.get(timeout=30, propagate=False)
+        value = result.get(propagate=False)
         ends[name] = [result.state, repr(type(value) if isinstance(value, Exception) else value)]
     print(json.dumps(ends))

@@ -213,3 +213,15 @@ def test_the_release_forwards_no_run_of_a_batch(old, new, aliases):
 
     assert new("work") == 0
     assert [new("batch_results", each) for each in ids] == [[2, 3, 4]] * 3
+
+
+@pytest.mark.parametrize("release", ["0.5.0"])
+def test_the_release_forwards_no_run_without_its_on_end(old, new, aliases):
+    migrate_both(aliases)
+    for step, error in ((None, "IntegrityError"), ("_deliver", "TypeError"), ("_delete", "TypeError")):
+        new("leave_an_on_end_behind", step)
+        assert old("forward") == error
+        assert new("forward") is None
+
+    assert new("work") == 0
+    assert sorted(new("outcomes")["east"]["moved"]) == [6, 6, 6, 10, 10, 10]

@@ -82,6 +82,11 @@ def add(number):
     return number + 1
 
 
+@task
+def double(number):
+    return 2 * number
+
+
 @task_options(unique_key=lambda number: f"number {number}", timeout=60)
 @task
 def add_once(number):
@@ -405,10 +410,21 @@ def leave_a_batch_behind(step):
     assert moving.move_tenant("moved", source="default", target="east").moved
     *members, last = (runs.NewRun(task=add, args=[number]) for number in (1, 2, 3))
     batch_id = runs.enqueue_batch(members, then=[last], tenant_id="moved", using="default")
+    forward_until(step)
+    return batch_id
+
+
+def leave_an_on_end_behind(step):
+    """Do the same with a run that has an `on_end` task."""
+    assert moving.move_tenant("moved", source="default", target="east").moved
+    enqueue("moved", task_options(on_end=add)(double), args=[5], using="default")
+    forward_until(step)
+
+
+def forward_until(step):
     if step:
         with mock.patch(f"tenantfair.moving.transfer.{step}", side_effect=InterruptedError):
             assert forward() == "InterruptedError"
-    return batch_id
 
 
 def batch_results(batch_id):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 import pytest
+from django.db import connection
 
 from tests.support.db.rows import (
     FINISH_ALL,
@@ -22,6 +23,9 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def conn(transactional_db: None) -> Iterator[Session]:
+    # An idle session reports its counts up to ten seconds late, so those of earlier tests could be measured.
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT pg_stat_force_next_flush()")
     with without_autovacuum(), sessions() as another:
         yield another()
 

@@ -65,7 +65,7 @@ def cancels_and_resubmits(scene):
     for _ in range(THREADS + scene.size // 200):
         held = scene.until(lambda: [*of(NEIGHBOUR).exclude(claim_token=None)], "a run is claimed")
         scene.cancel(held)
-    assert "is stopped by force" not in scene.worker.said()
+    scene.worker.until_said("its task may go on for CANCEL_GRACE")
 
 
 @row

@@ -7,8 +7,9 @@ from contextlib import contextmanager
 
 import pytest
 from django.apps import apps
-from django.db import connections, transaction
+from django.db import OperationalError, connections, transaction
 from django.test import TransactionTestCase
+from psycopg.errors import DeadlockDetected
 
 from tenantfair import schema
 from tenantfair.db import Database
@@ -64,7 +65,13 @@ def deleting_instead_of_flushing() -> Iterator[None]:
     def tear_down(case: TransactionTestCase) -> None:
         nonlocal kept_at_last_flush
         if _kept_rows() == kept_at_last_flush:
-            empty("default")
+            try:
+                empty("default")
+            except OperationalError as error:
+                # A worker's forced exit can leave a thread in its last transaction, which is now free to end.
+                if not isinstance(error.__cause__, DeadlockDetected):
+                    raise
+                empty("default")
         else:
             flush(case)
             kept_at_last_flush = _kept_rows()

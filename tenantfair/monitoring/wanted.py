@@ -88,6 +88,9 @@ def wanted_threads(queues: Iterable[str], *, using: str | None = None) -> dict[s
             if due:
                 waiting.add(queue)
         must_switch &= bool(waiting)
+        # Only a worker stores a rate that was raised in the settings.
+        if (held := {row.queue for row in rows if row.runs} - waiting) and has_new_rates(database.alias):
+            waiting |= held
 
         wanted = dict.fromkeys([*names, OTHER], 0)
         for queue, number in threads.items():
@@ -96,9 +99,7 @@ def wanted_threads(queues: Iterable[str], *, using: str | None = None) -> dict[s
             wanted[name] = wanted[name] or 1
         if is_fair and not is_exact:
             _ask_for_unread_runs(database, wanted)
-        if not any(wanted[name] for name in names) and (
-            must_switch or has_chores(database, TICK_SOON) or (rows and has_new_rates(database.alias))
-        ):
+        if not any(wanted[name] for name in names) and (must_switch or has_chores(database, TICK_SOON)):
             wanted[names[0]] = 1
     return {
         name: Count(number, "exact" if is_exact and not must_switch else "at_least")

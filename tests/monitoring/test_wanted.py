@@ -166,17 +166,17 @@ def test_a_minutes_tokens_count_up_to_the_running_runs_and_the_cap(owner, rate, 
 
 
 @pytest.mark.parametrize(
-    "limit", [lambda rate: {"DEFAULT_RATE": rate}, lambda rate: {"QUEUE_LIMITS": {"default": {"rate": rate}}}]
+    "limit", [lambda rate: {"DEFAULT_RATE": rate}, lambda rate: {"QUEUE_LIMITS": {"mail": {"rate": rate}}}]
 )
 def test_a_rate_that_is_raised_in_the_settings_asks_for_a_worker_to_store_it(settings, limit):
     settings.TENANTFAIR = settings.TENANTFAIR | limit("1/h")
     policy.synchronize()
-    due(3)
+    due(3, queue="mail")
     runs.finish([runs.Completed(lease, None) for lease in claim(9).leases])
     assert wanted() == (0, 0, 0)
 
     settings.TENANTFAIR = settings.TENANTFAIR | limit("1/s")
-    assert wanted() == (1, 0, 0)
+    assert wanted() == (0, 1, 0)
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from tenantfair.models import Partition, Run, Schedule, Survey, WorkerStatus
 from tenantfair.models.runs import lease_has_expired
 from tenantfair.monitoring.backlog import Backlog, read_backlog
 from tenantfair.monitoring.loads import MEASURES, NO_RUNS, STATES, Count, Measure, TenantLoad, Wait, measure
-from tenantfair.monitoring.retries import Retries, read_retries
+from tenantfair.monitoring.retries import Restarts, Retries, read_restarts, read_retries
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.monitoring.trend import Trend
 from tenantfair.policy import DefaultPolicy, get_default
@@ -159,6 +159,15 @@ class Figures:
     def retries(self) -> Retries:
         """The retrying runs."""
         return read_retries(self.runs)
+
+    @cached_property
+    def nearly_due(self) -> Restarts:
+        """The retrying and snoozed runs among those whose due time is nearest to now. They have no index."""
+        if self.among is not None:
+            return Restarts([], is_cut=False)
+        return read_restarts(
+            SLICES["scheduled"].of(self.runs, None), SLICES["queued"].of(self.runs, None).reverse()
+        )
 
     @property
     def retrying(self) -> Count:

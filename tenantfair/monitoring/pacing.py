@@ -8,8 +8,9 @@ from tenantfair import policy, runs
 from tenantfair.core.reasons import Limit
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
-from tenantfair.monitoring.loads import measure
+from tenantfair.monitoring.loads import Wait, measure
 from tenantfair.runs.capacity import read_capacity
+from tenantfair.runs.explaining import fills_threads
 from tenantfair.tenants import TENANTLESS_SCOPE
 
 
@@ -18,13 +19,19 @@ def explain_tenant(tenant_id: str | None, *, using: str) -> runs.Explanation:
     why, scope_key = runs.explain_tenant(tenant_id, using=using), tenant_id or TENANTLESS_SCOPE
     if why.reason not in {"workers_full", "awaiting_turn"}:
         return why
+    database, capacity = Database(using), read_capacity(using)
     with index_scans_only(using):
-        loads = measure(Database(using), [scope_key], read_capacity(using))
+        loads = measure(database, [scope_key], capacity)
     due = (wait for load in loads for wait in load.waits if wait.cause != "behind_key")
     wait = next((wait for wait in due if wait.queue in (None, why.queue)), None)
     if wait is None or not wait.is_between_runs:
         return why
-    own = policy.inspect_many([scope_key], count_limit=1, using=using)[scope_key]
+    why = _at_limit(why, wait, using)
+    return replace(why, lacks_threads=why.reason == "rate_limited" and fills_threads(why, capacity, database))
+
+
+def _at_limit(why: runs.Explanation, wait: Wait, using: str) -> runs.Explanation:
+    own = policy.inspect_many([wait.scope_key], count_limit=1, using=using)[wait.scope_key]
     limit: Limit = "at_cap" if wait.cause == "at_cap" else "rate_limited"
     why = replace(why, reason=limit, limited_by="tenant", max_other_starts=None)
     why = replace(why, has_long_runs=False, held_by_cancelled=False, own_runs_in_way=None)

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from django.db.models import Case, F, Q, QuerySet, Value, When
 
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run
-from tenantfair.models.runs import IS_REPEATING
+from tenantfair.models.runs import IS_REPEATING, PAST_FAILURES
 from tenantfair.monitoring.loads import Count
 from tenantfair.runs.states import GROUPS, IS_NOT_IMPORTABLE, IS_RETRYING, SLICES
 
@@ -24,6 +24,8 @@ WINDOW: Final = 5_000
 # How many repeating runs are examined.
 REPEATING_PER_PAGE: Final = 500
 _REPEATING_PAGES: Final = 4
+# How many runs are examined for earlier starts.
+_SAMPLE: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,26 @@ class Retries:
     examples: Mapping[str, int]
     # Those that are not due yet, or None if not all scheduled runs were examined.
     scheduled: int | None = None
+
+
+class Restarts(NamedTuple):
+    """The sampled runs that have started before, and whether the sample left runs out."""
+
+    rows: list[dict[str, Any]]
+    is_cut: bool
+
+
+def read_restarts(*sources: QuerySet[Run]) -> Restarts:
+    """Return the runs that have started before among the first of each source. `since` is the first start."""
+    columns = ("pk", "task_path", "scope_key", "queue_name", "last_attempted_at")
+    derived = {
+        "since": F("started_at"),
+        "is_failing": Q(IS_RETRYING, failures__gt=PAST_FAILURES, claim_abandons=0),
+        "is_snoozed": ~IS_RETRYING & ~Q(wait_until=F("wake_at")),
+    }
+    seen = [list(runs.values(*columns, **derived)[:_SAMPLE]) for runs in sources]
+    started = [row for rows in seen for row in rows if row["since"] and row["last_attempted_at"]]
+    return Restarts(started, _SAMPLE in map(len, seen))
 
 
 def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:

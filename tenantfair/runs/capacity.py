@@ -47,6 +47,10 @@ class Capacity:
         """Return the workers that serve `queue`, or all workers for None."""
         return [each for each in self.workers if queue is None or each.queues is None or queue in each.queues]
 
+    def unreserved(self, queue: str | None) -> int:
+        """Return how many threads the workers of `queue` have outside their reserves."""
+        return sum(each.threads - each.reserve for each in self.serving(queue))
+
     def shares_workers(self, queue: str | None, other: str) -> bool:
         """Return whether a worker of `queue` also serves `other`."""
         return any(each.queues is None or other in each.queues for each in self.serving(queue))

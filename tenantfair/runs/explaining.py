@@ -42,6 +42,8 @@ AHEAD_LIMIT: Final = 2000
 TENANT_LIMIT: Final = 500
 # So many running runs are read to see whether all are long.
 _RUNS_READ: Final = 1000
+# Less than all, because workers keep a thread for a rate's next start, and a run may just have ended.
+_MOST_THREADS: Final = 0.75
 _LONG_RUN: Final = timedelta(minutes=1)
 # A claim locks a tenant too, but for less time than this.
 _LONG_LOCK: Final = timedelta(seconds=2)
@@ -239,7 +241,11 @@ def _with_obstacle(why: Explanation, capacity: Capacity, database: Database) -> 
         return replace(why, is_read_only=True)
     if why.reason in {"awaiting_turn", "behind_own_runs"} and not why.is_legacy:
         session = blockers.locking_session(database, why.tenant_id or TENANTLESS_SCOPE, _LONG_LOCK)
-        return replace(why, locked_by=session or None)
+        is_full = capacity.cause(why.queue, why.tenant_id or TENANTLESS_SCOPE) == "workers_full"
+        in_way = _own_runs_in_way(why, capacity, database) if is_full else None
+        return replace(why, locked_by=session or None, own_runs_in_way=in_way)
+    if why.reason == "rate_limited":
+        return replace(why, lacks_threads=fills_threads(why, capacity, database))
     if (why.reason, why.limited_by) == ("paused", "queue"):
         return replace(
             why, resumes_at=get_default(using=database.alias).queue_pause_ends.get(why.queue or "")
@@ -285,8 +291,19 @@ def _own_runs_in_way(why: Explanation, capacity: Capacity, database: Database) -
             (task != waiting[0] or priority < waiting[1]) and capacity.shares_workers(why.queue, queue)
             for task, priority, queue in own.values_list("task_path", "priority", "queue_name")[:_RUNS_READ]
         )
-    unreserved = sum(each.threads - each.reserve for each in capacity.serving(why.queue))
-    return in_way if in_way > max(unreserved / 2, 1) else None
+    return in_way if in_way > max(capacity.unreserved(why.queue) / 2, 1) else None
+
+
+def fills_threads(why: Explanation, capacity: Capacity, database: Database) -> bool:
+    """Return whether the runs under the rate that holds a run back have most of the unreserved threads.
+
+    A rate is used up for a moment after each start, even if a lack of threads sets the pace.
+    """
+    scope_key = None if why.limited_by == "queue_limit" else why.tenant_id or TENANTLESS_SCOPE
+    running = SLICES["claimed"].of(Run.objects.using(database.alias), scope_key)
+    with plans.index_scans_only(database.alias):
+        held = list(running.values_list("queue_name", flat=True)[:_RUNS_READ]).count(why.queue)
+    return bool(why.workers) and held > max(_MOST_THREADS * capacity.unreserved(why.queue), 1)
 
 
 def _with_last_error(why: Explanation, database: Database) -> Explanation:

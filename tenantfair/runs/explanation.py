@@ -105,6 +105,8 @@ class Explanation:
     held_by_cancelled: bool = False
     # The tenant's running runs of other tasks or lower priorities, if those are what the run waits for.
     own_runs_in_way: int | None = None
+    # Whether the runs under a rate also fill most of the threads that the tenant may have.
+    lacks_threads: bool = False
 
     @property
     def sentence(self) -> str:
@@ -149,6 +151,8 @@ class Explanation:
                 "Another tenant holds most of it. If its runs hang, cancel them. To keep room for others, cap"
                 " each tenant with QUEUE_CAPS."
             )
+        if self.lacks_threads:
+            return _("The runs also fill most of the threads. Add workers before you raise the rate.")
         if self.resumes_at is not None:
             return _("If the pause keeps returning, check the service that the queue's tasks call.")
         if self.has_long_runs:

@@ -1,6 +1,7 @@
 """An explanation names what is really in the way, and advises more workers only where they would help."""
 
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
@@ -92,6 +93,32 @@ def test_a_run_behind_its_tenants_imports_is_told_to_cap_their_queue(columns, wo
     why = runs.explain(run_in("queued", **columns).run_id)
 
     assert why.held_by_reserve
+    assert words in why.advice
+
+
+@pytest.mark.parametrize(("busy", "words"), [(4, "QUEUE_CAPS"), (3, "a higher priority")])
+def test_a_priority_is_advised_only_if_the_run_would_get_a_thread(busy, words):
+    report_worker(busy=busy)
+    add_runs("acme", busy, "claimed", claimed_at=ago(0), last_attempted_at=ago(0))
+    add_runs("acme", 4, wake_at=ago(60))
+
+    why = runs.explain(run_in("queued", task_path="shop.mail", wake_at=ago(0)).run_id)
+
+    assert why.reason == "behind_own_runs"
+    assert words in why.advice
+
+
+@pytest.mark.parametrize("limit", [partial(policy.configure, "acme"), partial(policy.limit_queue, "default")])
+@pytest.mark.parametrize(("running", "words"), [(8, "Add workers before"), (5, "Raise the")])
+def test_a_higher_rate_is_not_advised_while_its_runs_lack_threads(limit, running, words):
+    report_worker(threads=20, reserve=10, busy=running)
+    limit(rate="1/h", burst=running)
+    runs.enqueue_many([runs.NewRun(task=echo, tenant_id="acme")] * 10)
+    claim(10)
+
+    why = runs.explain_tenant("acme")
+
+    assert why.reason == "rate_limited"
     assert words in why.advice
 
 

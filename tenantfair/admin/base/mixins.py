@@ -371,6 +371,7 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
         held_by=None,
         has_long_runs=False,
         held_by_cancelled=False,
+        lacks_threads=False,
         max_other_starts=None,
         threads=None,
         workers=0 if explanation.workers == 0 else None,

@@ -257,8 +257,8 @@ def _task_not_runnable(problem: Problem, links: Links) -> Alert:
 
 def _retry_loop(problem: Problem, links: Links) -> Alert:
     detail = ngettext(
-        "%s unfinished run has failed four times or more.",
-        "%s unfinished runs have failed four times or more.",
+        "%s unfinished run keeps failing.",
+        "%s unfinished runs keep failing.",
         int(problem.value),
     )
     return _of_retries(problem, links, _("Runs fail in a loop."), detail)

@@ -13,10 +13,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
-from itertools import chain
 from typing import Any, Final
 
-from django.db.models import F, Q, QuerySet
+from django.db.models import F, QuerySet
 from django.db.models.functions import Coalesce
 
 from tenantfair.conf import get_settings
@@ -28,9 +27,9 @@ from tenantfair.monitoring.completions import is_pruned, read_completions
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.culprits import majority
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
-from tenantfair.monitoring.retries import read_repeating
+from tenantfair.monitoring.retries import read_repeating, read_restarts
 from tenantfair.runs import serial_keys
-from tenantfair.runs.states import IS_RETRYING, SLICES, database_now
+from tenantfair.runs.states import SLICES, database_now
 
 # How many runs a rule examines.
 EXAMINED: Final = 200
@@ -280,7 +279,7 @@ def poisoned(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 
 def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find unfinished runs that workers give back, or several that have failed four times in a row."""
+    """Find unfinished runs that workers give back, or several that keep failing."""
     columns = ("pk", "task_path", "scope_key", "claim_abandons", "claim_attempts", "claimed_by")
     history = {"in_a_row": F("failures") - PAST_FAILURES, "since": Coalesce("started_at", "enqueued_at")}
     rows, is_cut = read_repeating(figures.runs.values(*columns, **history))
@@ -291,41 +290,58 @@ def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     # A checkpoint resets the count of starts, and shows that the running attempt gets further.
     stuck = [row for row in rows if row["claimed_by"] is None or row["claim_attempts"]]
     looping = [row for row in stuck if not row["claim_abandons"]]
+    if len(_of_other_tenants(early := _failing_as_they_arrive(figures), figures)) >= _FEWEST_FAILURES:
+        looping = list({row["pk"]: row for row in early + looping}.values())
+        is_cut |= figures.nearly_due.is_cut
     is_strict = thresholds.is_strict("retry_loop")
     if len(looping) >= (1 if is_strict else _FEWEST_FAILURES) or any(
         row["in_a_row"] >= _ENDLESS for row in looping
     ):
         text = f"Runs that fail again and again: {_counted(looping, is_cut)}."
         found = of_runs("retry_loop", looping, text, figures, is_cut=is_cut)
-        worst = _of_worst_tenant(looping, figures)
-        tenant = worst[0]["scope_key"] if worst else None
-        of_others = [row for row in looping if row["scope_key"] != tenant]
+        of_others = _of_other_tenants(looping, figures)
         if not is_strict and len(_without_completions(figures, of_others)) < _FEWEST_FAILURES:
             found = _contained(found, looping)
         yield found
 
 
+def _failing_as_they_arrive(figures: Figures) -> list[Row]:
+    """Return the retrying runs of each task whose new runs have kept failing, while none has completed.
+
+    With long waits between retries, four failures of one run would take hours. Runs that began together
+    don't count, because one short fault may have hit them all.
+    """
+    rows = [row for row in figures.nearly_due.rows if row["is_failing"]]
+    if rows and figures.nearly_due.is_cut:
+        rows += [row for row in read_restarts(figures.runs.order_by("-pk")).rows if row["is_failing"]]
+    rows = _without_completions(figures, list({row["pk"]: row for row in rows}.values()))
+    began = defaultdict(list)
+    for row in rows:
+        began[row["task_path"]].append(row["since"])
+    oldest = figures.now - _OLDEST_FAILURE
+    tasks = {task for task, times in began.items() if max(times) > max(min(times) + _RECENT, oldest)}
+    return [row for row in rows if row["task_path"] in tasks]
+
+
+def _of_other_tenants(rows: list[Row], figures: Figures) -> list[Row]:
+    """Return the rows without those of the tenant that has the most."""
+    worst = rows and _of_worst_tenant(rows, figures)
+    return [row for row in rows if not worst or row["scope_key"] != worst[0]["scope_key"]]
+
+
 def snoozing(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find runs that keep putting themselves off while their task completes none. They may only poll."""
-    if figures.among is not None:
-        return
-    snoozes = Q(
-        ~IS_RETRYING,
-        ~Q(wait_until=F("wake_at")),
-        last_attempted_at__gt=figures.now - _RECENT,
-        started_at__lt=F("last_attempted_at") - _RECENT,
-    )
-    # They have no index, but are among the runs whose due time is nearest to now.
-    nearest = (SLICES["scheduled"].of(figures.runs, None), SLICES["queued"].of(figures.runs, None).reverse())
-    seen = [_first(runs.annotate(snoozes=snoozes), "snoozes", "queue_name") for runs in nearest]
-    # The rule for stalls judges a queue that its tasks pause.
+    recently = figures.now - _RECENT
     rows = [
-        row | {"since": figures.now - _RECENT}
-        for row in chain(*seen)
-        if row["snoozes"] and row["queue_name"] not in figures.policy.paused_queues
+        row | {"since": recently}
+        for row in figures.nearly_due.rows
+        if row["is_snoozed"]
+        and row["last_attempted_at"] > max(recently, row["since"] + _RECENT)
+        # The rule for stalls judges a queue that its tasks pause.
+        and row["queue_name"] not in figures.policy.paused_queues
     ]
     if len(rows := _without_completions(figures, rows)) >= _FEWEST_FAILURES:
-        is_cut = EXAMINED in map(len, seen)
+        is_cut = figures.nearly_due.is_cut
         text = f"Runs that keep snoozing, while their task completes none: {_counted(rows, is_cut)}."
         yield of_runs("runs_snoozing", rows, text, figures, is_cut=is_cut)
 

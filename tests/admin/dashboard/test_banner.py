@@ -154,7 +154,7 @@ def test_behind_a_backlog_the_tile_says_which_runs_it_has_examined(admin_client,
 
     add_runs("globex", 1, failures=25)
     text = page_of(admin_client.get(DASHBOARD_URL)).text
-    assert "1 unfinished run has failed four times" in text
+    assert "1 unfinished run keeps failing" in text
     assert "Retrying 1+" in text
 
 

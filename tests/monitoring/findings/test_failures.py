@@ -354,6 +354,26 @@ def test_a_loop_is_an_outage_if_its_task_has_completed_nothing_since_it_began(co
     assert levels()[0] == problems
 
 
+@pytest.mark.parametrize(
+    ("tenants", "began", "completed", "is_outage"),
+    [
+        pytest.param("abcd", (400, 10), 500, True, id="new runs keep failing"),
+        pytest.param("abcd" * 60, (400, 10), 500, True, id="more than the sample"),
+        pytest.param("abcd", (400, 10), 200, False, id="one has completed meanwhile"),
+        pytest.param("abcd", (400, 390), 500, False, id="one short fault"),
+        pytest.param("abcd", (4400, 4000), 5000, False, id="long ago"),
+        pytest.param("aaaab", (400, 10), 500, False, id="mostly one tenant"),
+    ],
+)
+def test_an_outage_shows_before_a_long_wait_for_the_first_retry_ends(tenants, began, completed, is_outage):
+    add_runs("acme", 1, "completed", finished_at=ago(completed))
+    for age in began:
+        times = {"started_at": ago(age), "last_attempted_at": ago(age), "wake_at": ago(age - 7200)}
+        add_runs(list(tenants), 1, "scheduled", failures=1, **times)
+
+    assert levels() == (["retry_loop"] * is_outage, [])
+
+
 def test_a_loop_is_no_outage_because_completed_runs_were_pruned(keep):
     keep(completed="0s")
     add_runs(list("abcdef"), 1, "scheduled", failures=4)

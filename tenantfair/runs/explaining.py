@@ -302,7 +302,7 @@ def fills_threads(why: Explanation, capacity: Capacity, database: Database) -> b
     scope_key = None if why.limited_by == "queue_limit" else why.tenant_id or TENANTLESS_SCOPE
     running = SLICES["claimed"].of(Run.objects.using(database.alias), scope_key)
     with plans.index_scans_only(database.alias):
-        held = list(running.values_list("queue_name", flat=True)[:_RUNS_READ]).count(why.queue)
+        held = list(running.values_list("queue_name", flat=True)[:_RUNS_READ]).count(why.queue or "")
     return bool(why.workers) and held > max(_MOST_THREADS * capacity.unreserved(why.queue), 1)
 
 

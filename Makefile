@@ -87,7 +87,7 @@ demo: $(VENV)/.stamp ## Watch tenants share two workers
 admin: $(VENV)/.stamp ## Serve the example site with its admin
 	@$(PY) -m example_project.devserver $(ARGS)
 
-proof: $(VENV)/.stamp ## Prove it: every part, or PART=name (half an hour; QUICK=1: a sample)
+proof: $(VENV)/.stamp ## Prove it: every part, or PART=name (about an hour; QUICK=1: a sample)
 	@$(PY) -m tests.long.proof $(if $(QUICK),--quick) $(if $(PART),--part $(PART)) $(ARGS)
 
 soak: $(VENV)/.stamp ## Use every feature at once under kills, restarts and moves (SEED=n, SECONDS=300)

@@ -320,6 +320,10 @@ def _failing_as_they_arrive(figures: Figures) -> list[Row]:
         began[row["task_path"]].append(row["since"])
     oldest = figures.now - _OLDEST_FAILURE
     tasks = {task for task, times in began.items() if max(times) > max(min(times) + _RECENT, oldest)}
+    if tasks:
+        # Runs that take long, or poll, may be about to complete.
+        tasks -= {run.task_path for run in figures.running if run.age > _RECENT / 2}
+        tasks -= {row["task_path"] for row in figures.nearly_due.rows if row["is_snoozed"]}
     return [row for row in rows if row["task_path"] in tasks]
 
 

@@ -374,6 +374,17 @@ def test_an_outage_shows_before_a_long_wait_for_the_first_retry_ends(tenants, be
     assert levels() == (["retry_loop"] * is_outage, [])
 
 
+@pytest.mark.parametrize("state", ["claimed", "scheduled"], ids=["long", "polling"])
+def test_first_failures_are_no_outage_while_other_runs_may_still_complete(state):
+    for age in (400, 10):
+        add_runs(list("abcd"), 1, "scheduled", failures=1, started_at=ago(age), last_attempted_at=ago(age))
+    assert levels()[0] == ["retry_loop"]
+
+    lease = {"claimed_at": LIVE} if state == "claimed" else {}
+    add_runs("acme", 1, state, started_at=ago(200), last_attempted_at=ago(200), **lease)
+    assert levels()[0] == []
+
+
 def test_a_loop_is_no_outage_because_completed_runs_were_pruned(keep):
     keep(completed="0s")
     add_runs(list("abcdef"), 1, "scheduled", failures=4)

@@ -62,9 +62,11 @@ def hangs(scene):
 @row
 def cancels_and_resubmits(scene):
     hangs(scene)
-    for _ in range(THREADS + scene.size // 200):
+    for number in range(THREADS + scene.size // 200):
         held = scene.until(lambda: [*of(NEIGHBOUR).exclude(claim_token=None)], "a run is claimed")
         scene.cancel(held)
+        if number < THREADS + 5:  # the further rounds of the full size can outlast the grace
+            assert "is stopped by force" not in scene.worker.said()
     scene.worker.until_said("its task may go on for CANCEL_GRACE")
 
 

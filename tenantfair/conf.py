@@ -72,6 +72,7 @@ class Settings:
     event_loop_sync_connections: int | None = None
     threads_inherit_schema: bool = False
     keep_progress: bool = False
+    early_retry_loop: bool = False
     keep_connections: bool = True
     poll_interval: float = 1.0
     lease_seconds: int = 60
@@ -520,6 +521,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "EVENT_LOOP_SYNC_CONNECTIONS": partial(_integer, 1, 10_000),
     "THREADS_INHERIT_SCHEMA": _boolean,
     "KEEP_PROGRESS": _boolean,
+    "EARLY_RETRY_LOOP": _boolean,
     "KEEP_CONNECTIONS": _boolean,
     "LISTEN": _boolean,
     "LISTEN_DATABASE": _alias,

@@ -19,6 +19,7 @@ BY_VERSION: Final[Mapping[str, Mapping[str, object]]] = {
         "KEEP_PROGRESS": True,
         "THREADS_INHERIT_SCHEMA": True,
         "EVENT_LOOP_SYNC_CONNECTIONS": 20,
+        "EARLY_RETRY_LOOP": True,
     },
 }
 

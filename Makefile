@@ -112,7 +112,7 @@ test-products: $(VENV)/.stamp ## Switch pretalx, pretix and Weblate from Celery 
 bench: $(VENV)/.stamp ## Measure speed beside the last release (about an hour; QUICK=1: a short trial)
 	@$(PY) -m tests.benchmarks $(if $(QUICK),--scale 0.1) $(ARGS)
 
-bench-peers: $(PEERS)/.stamp ## Measure speed beside other queues
+bench-peers: $(PEERS)/.stamp ## Measure speed beside other queues (about an hour)
 	@$(PY) -m tests.benchmarks --peers $(if $(QUICK),--scale 0.1) $(ARGS)
 
 clean: ## Remove what the other targets made

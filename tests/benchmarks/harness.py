@@ -189,7 +189,7 @@ class WorkloadEnvironment:
 
     def celery(self, adapter, broker):
         """Return a client with the Celery of this environment, so that every broker gets the same version."""
-        return self._client(sys.executable, adapter, BENCH_BROKER=broker)
+        return self._client(sys.executable, adapter, BENCH_BROKER=broker, BENCH_DEFAULTS="1")
 
     def beside(self, client):
         """Return one more process like `client`, on the same database."""

@@ -109,7 +109,7 @@ test-celery: $(VENV)/.stamp ## Run Celery's own tests of tasks and canvas (needs
 test-products: $(VENV)/.stamp ## Switch pretalx, pretix and Weblate from Celery by the guide (needs redis-server)
 	@$(PY) -m tests.long.celery.products $(ARGS)
 
-bench: $(VENV)/.stamp ## Measure speed beside the last release (about an hour; QUICK=1: a short trial)
+bench: $(VENV)/.stamp ## Measure speed beside the last release (about 100 minutes; QUICK=1: a short trial)
 	@$(PY) -m tests.benchmarks $(if $(QUICK),--scale 0.1) $(ARGS)
 
 bench-peers: $(PEERS)/.stamp ## Measure speed beside other queues (about an hour)

@@ -62,14 +62,15 @@ def test_a_claim_that_a_crash_forgot_is_made_again_and_the_late_holder_is_fenced
         pytest.fail(f"{_MOST_CRASHES} crashes forgot no claim")
 
     assert stage.run(held)["claim_attempts"] == 0
-    second = stage.start_worker()
-    stage.until_started(held, times=2)
+    stage.start_worker()
+    # If that worker is slow to start, the first one replaces its process and claims the run itself.
+    late, again = stage.until_started(held, times=2)
     gate.open()
     first.until_said("is no longer this worker's")
     until(lambda: stage.run(held)["status"] == "completed", "the run completes")
 
     found = stage.run(held)
-    assert found["result"] == second.worker_pid
+    assert found["result"] == again["pid"] != late["pid"]
     assert found["claim_attempts"] == 0
     assert len(found["worker_ids"]) == 1
 

@@ -12,7 +12,7 @@ class Migration(migrations.Migration):
     operations = [
         lock_with_parking(),
         migrations.AddField("run", "on_end", models.JSONField(null=True)),
-        migrations.AddField("run", "ended", models.JSONField(null=True)),
+        migrations.AddField("run", "followed_end", models.JSONField(null=True)),
         migrations.RunSQL(install("recorded_ends.v1"), install("recorded_ends.v1.reverse")),
         lock_with_parking(),
     ]

@@ -118,7 +118,7 @@ class Run(models.Model):
     # The task and the options of the run that follows each end, and the id of the last such run.
     on_end = added(models.JSONField(null=True))
     # In that run, the end which it follows (decision 0054).
-    ended = added(models.JSONField(null=True))
+    followed_end = added(models.JSONField(null=True))
     pending_signals = models.JSONField(
         _("pending signals"), default=list, db_default=Value([], models.JSONField())
     )

@@ -206,7 +206,8 @@ class _Move:
         follow_ups.create_all(route.source_database)
         ends = follow_ups.count_ends(route.source_database, route.tenant)
         # Looked up, because a worker may have created them.
-        if route.unfinished_ids(route.may_leave(), Q(unique_key__isnull=False) | Q(ended__isnull=False)):
+        may_be_new = Q(unique_key__isnull=False) | Q(followed_end__isnull=False)
+        if route.unfinished_ids(route.may_leave(), may_be_new):
             self.result = replace(self.result, key_taken=0, protected=0)
             self._add(transfer.send_runs(route, route.may_leave()))
         return ends

@@ -171,7 +171,7 @@ def _freeze_members(route: Route, may_leave: Q, stuck: set[UUID]) -> list[int] |
 
 def _new_shipment(route: Route, **parts: Any) -> dict[str, Any]:
     runs = _runs(route, parts.get("runs") or parts.get("members", ()))
-    if runs.exclude(on_end__isnull=True, ended__isnull=True).count():
+    if runs.exclude(on_end__isnull=True, followed_end__isnull=True).count():
         parts |= {"has_on_end": True, "periodic_tasks": True}
     return {"id": uuid4().hex, **parts}
 

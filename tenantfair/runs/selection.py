@@ -130,7 +130,7 @@ def select(
 
 def not_spared(transition: Transition, *, names_task: bool) -> Q:
     """Return the filter that keeps a bulk cancel from the runs of `on_end` tasks, unless it names a task."""
-    return Q(ended__isnull=True) if transition.name == CANCEL.name and not names_task else Q()
+    return Q(followed_end__isnull=True) if transition.name == CANCEL.name and not names_task else Q()
 
 
 def scope_key_of(tenant_id: object) -> str:

@@ -32,7 +32,7 @@ MOST_AT_ONCE = """
 SELECT max(at_once) FROM (
     SELECT sum(step) OVER (ORDER BY moment, step) AS at_once
     FROM ledger JOIN tenantfair_run USING (run_id)
-    CROSS JOIN LATERAL (VALUES (began, 1), (ledger.ended, -1)) AS e (moment, step)
+    CROSS JOIN LATERAL (VALUES (began, 1), (ended, -1)) AS e (moment, step)
     WHERE tenant_id LIKE %s
 ) AS counted
 """

@@ -58,4 +58,4 @@ def test_an_end_that_waits_for_a_move_says_so():
     run_id = enqueue(using="default")
     move(hold_only=True)
     assert [outcome.lease.run_id for outcome in drain()] == [run_id]
-    assert "held for a move" in str(runs.explain(Run.objects.get(ended__isnull=False).run_id))
+    assert "held for a move" in str(runs.explain(Run.objects.get(followed_end__isnull=False).run_id))

@@ -7,6 +7,7 @@ from secrets import token_hex
 import pytest
 from django.core.management import call_command
 from django.db import transaction
+from django.db.models import Count
 from django.urls import reverse
 from django.utils import timezone
 
@@ -389,6 +390,12 @@ def test_a_call_that_does_not_fit_it_is_refused_at_the_enqueue():
     with pytest.raises(InvalidTask, match="on_end"):
         with_any_arguments.using(tenant="acme").enqueue(1)
     assert not Run.objects.exists()
+
+
+def test_a_project_can_still_name_an_annotation_ended():
+    runs.cancel(enqueue())
+    counts = Run.objects.filter(task_path=process.module_path).annotate(ended=Count("finished_at"))
+    assert counts.get().ended == 1
 
 
 # Tests of projects

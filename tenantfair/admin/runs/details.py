@@ -45,7 +45,7 @@ _SECTIONS: Final = (
         None,
         (
             *("task", "tenant_link", "args_shown", "kwargs_shown", "standing", "progress", "result_shown"),
-            *("ended_shown", "on_end_shown"),
+            *("followed_end_shown", "on_end_shown"),
         ),
     ),
     (gettext_lazy("Attempts"), ("attempts", "poison_reason")),
@@ -82,7 +82,7 @@ def load_details(run: Run, links: Links, *, with_payload: bool) -> None:
     framework = frameworks.owner(run.task_path) if with_payload else None
     encoded = ("args", "kwargs", "result") if framework else ()
     details: Any = row.values(
-        "errors", "worker_ids", "on_end", "ended", *encoded, **excerpts, **progress
+        "errors", "worker_ids", "on_end", "followed_end", *encoded, **excerpts, **progress
     ).first()
     if details is None:
         raise Http404
@@ -224,8 +224,8 @@ class RunDetailsMixin:
         return with_detail(link(code(obj.batch_id), url), stage)
 
     @admin.display(description=gettext_lazy("follows the end of"))
-    def ended_shown(self, obj: Run) -> SafeString:
-        ended = vars(obj)["ended"]
+    def followed_end_shown(self, obj: Run) -> SafeString:
+        ended = vars(obj)["followed_end"]
         return format_html("{} {}", _run_link(obj, ended["run_id"]), code(ended["state"]))
 
     @admin.display(description=gettext_lazy("on its end"))

@@ -55,7 +55,7 @@ from tenantfair.runs.searching import short_name
 from tenantfair.runs.states import STATE_EXPRESSION, WORD_EXPRESSION
 
 # Lists do not load these columns. The claim token authorizes writes to a run, so no page loads it.
-UNLISTED: Final = (*PAYLOAD, "errors", "worker_ids", "last_progress", "on_end", "ended", "claim_token")
+UNLISTED: Final = (*PAYLOAD, "errors", "worker_ids", "last_progress", "on_end", "followed_end", "claim_token")
 
 
 class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):

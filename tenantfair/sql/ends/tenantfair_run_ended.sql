@@ -53,7 +53,7 @@ BEGIN
         'status', 'waiting',
         'serial_key', v_key,
         'enqueued_at', clock_timestamp(),
-        'ended', pg_catalog.jsonb_build_object('state', v_state, 'run_id', NEW.run_id, 'error', v_error, 'at', clock_timestamp())
+        'followed_end', pg_catalog.jsonb_build_object('state', v_state, 'run_id', NEW.run_id, 'error', v_error, 'at', clock_timestamp())
     ));
     -- For the link on the run's page.
     UPDATE tenantfair_run SET on_end = on_end || pg_catalog.jsonb_build_object('run_id', v_run_id) WHERE id = NEW.id;

@@ -24,7 +24,7 @@ BEGIN
     END IF;
     IF NEW.move_state -> 'batch' IS DISTINCT FROM OLD.move_state -> 'batch' AND NOT NEW.move_state -> 'batch' ? 'has_on_end' THEN
         PERFORM FROM tenantfair_run
-        WHERE num_nonnulls(on_end, ended) > 0 AND id = ANY (ARRAY (
+        WHERE num_nonnulls(on_end, followed_end) > 0 AND id = ANY (ARRAY (
             SELECT jsonb_array_elements_text(coalesce(NEW.move_state #> '{batch,runs}', NEW.move_state #> '{batch,members}'))::bigint
         ));
         IF FOUND THEN

@@ -166,7 +166,7 @@ def lets_runs_expire(scene):
 @row
 def lets_runs_with_on_end_expire(scene):
     def told(tenant):
-        return of(tenant).filter(ended__isnull=False)
+        return of(tenant).filter(followed_end__isnull=False)
 
     flood(scene.size, watched, scene.never, run_after="2d", expires="1d")
     runs.enqueue(watched, tenant_id="later", run_after="2d")

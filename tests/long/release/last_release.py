@@ -20,10 +20,7 @@ from tests.support.skips import is_expected
 EXCUSED = Path(__file__).with_name("excused.toml")
 REASONS = ("reads internals", "reads wording", "expected a wrong result")
 # Private names that have changed since. The tests are rewritten, or whole files could not be imported.
-RENAMED = {
-    # A join of the test's own table with that of runs, which now has a column of this name too.
-    "(began, 1), (ended, -1)": "(began, 1), (ledger.ended, -1)",
-}
+RENAMED = {}
 # These compare the release's own manual and layout with the code. Its manual's examples do run.
 LEFT_OUT = (
     "tests/conventions/test_import_direction.py",

@@ -45,7 +45,7 @@ MUTANTS = (
     Mutant(
         "end-spared",
         "A bulk cancel spares the runs of on_end tasks.",
-        PythonFunction("tenantfair.runs.selection.not_spared", "Q(ended__isnull=True)", "Q()"),
+        PythonFunction("tenantfair.runs.selection.not_spared", "Q(followed_end__isnull=True)", "Q()"),
         f"{ENDS}test_a_bulk_cancel_spares_it_unless_it_names_the_task",
     ),
     Mutant(

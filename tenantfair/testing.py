@@ -218,7 +218,7 @@ def make_context(
         state=payloads.normalize(state, what="state"),
         signals=payloads.normalize(list(signals), what="signals"),
         has_waited_out=timed_out and not signals,
-        ended=None if ended is None else _stored_end(ended),
+        followed_end=None if ended is None else _stored_end(ended),
         worker_ids=["test"],
     )
     return RunContext(task_result=from_lease(task, lease), running=in_memory.attempt_at(lease))

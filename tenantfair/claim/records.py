@@ -12,7 +12,9 @@ from uuid import UUID
 WorkClass = Literal["admitted_ready", "queued_ready", "expired"]
 Preference = Literal["ready", "expired"]
 
-_SECRET = frozenset({"claim_token", "args", "kwargs", "state", "signals", "errors", "ended", "progress"})
+_SECRET = frozenset(
+    {"claim_token", "args", "kwargs", "state", "signals", "errors", "followed_end", "progress"}
+)
 
 
 class Lease(NamedTuple):
@@ -64,7 +66,7 @@ class Lease(NamedTuple):
     # The JSON text of the attempt's progress, which a checkpoint or an outcome is to store.
     progress: str | None = None
     # In a run of an `on_end` task, the JSON text of the end which it follows.
-    ended: str | None = None
+    followed_end: str | None = None
 
     @property
     def waited(self) -> float:

@@ -240,7 +240,7 @@ class RunContext(AnyTaskContext):
     @property
     def ended(self) -> Ended:
         """The end that an `on_end` task is told of. Raises `InvalidRun` in any other run."""
-        if (stored := self.running.lease.ended) is None:
+        if (stored := self.running.lease.followed_end) is None:
             raise InvalidRun("context.ended is only for a run that follows the end of another, by on_end=")
         return read_end(stored)
 

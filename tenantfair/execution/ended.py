@@ -28,7 +28,7 @@ class Ended:
 
 
 def read_end(text: str) -> Ended:
-    """Decode the `ended` of a lease."""
+    """Decode the `followed_end` of a lease."""
     stored = json.loads(text)
     errors = [] if stored["state"] == "completed" else task_errors([stored["error"]])
     at = datetime.fromisoformat(stored["at"])
@@ -43,5 +43,5 @@ def read_end(text: str) -> Ended:
 
 
 def stored_end(ended: Ended) -> str:
-    """Return the `ended` of a lease that no database has granted."""
+    """Return the `followed_end` of a lease that no database has granted."""
     return json.dumps(asdict(ended), default=str)

@@ -249,7 +249,7 @@ class _Execution:
         tenant_id = lease.tenant_id
         set_run_tenant(tenant_id)
         with self.attempt.monitor.meter.current(lease.claim_token, lease.run_id), ExitStack() as stack:
-            if lease.ended is not None:
+            if lease.followed_end is not None:
                 stack.enter_context(backlog.with_margin())
             if caches is not None:
                 caches.install()

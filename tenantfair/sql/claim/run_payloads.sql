@@ -7,7 +7,7 @@ SELECT
     (run).errors::text AS errors,
     (run).worker_ids::text AS worker_ids,
     (run).trace_context,
-    (run).followed_end::text AS ended,
+    (run).followed_end::text AS followed_end,
     (
         SELECT part.isolation::text FROM tenantfair_partition AS part
         WHERE part.scope_key = (run).scope_key AND part.isolation IS NOT NULL

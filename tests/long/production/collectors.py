@@ -93,7 +93,8 @@ class _Http(BaseHTTPRequestHandler):
         if self.headers["Content-Encoding"] == "gzip":
             body = gzip.decompress(body)
         if self.path == "/v1/traces":
-            self.server.collectors.spans.extend(_spans(body))
+            # A batch can list a span before its children, so a test must see all of it or none.
+            self.server.collectors.spans.extend(list(_spans(body)))
         elif self.path.endswith("/envelope/") and (event := Envelope.deserialize(body).get_event()):
             self.server.collectors.events.append(event)
         self._answer(b"")

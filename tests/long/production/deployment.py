@@ -115,6 +115,11 @@ class Deployment:
         worker = self._start(*(stage.AS_INIT if self.as_init else ()), *command, is_init=self.as_init)
         try:
             yield worker
+        except BaseException:
+            # Runs that stay at a gate would fail the later tests too.
+            for gate in list(self.collected.gates.values()):
+                gate.opened.set()
+            raise
         finally:
             _stop(worker)
             print(worker.said())

@@ -31,6 +31,7 @@ COMBINATIONS = ("3.14-6.1-18", "3.14-6.0-17", "3.12-5.2-15", f"3.11-{PURE}-16.4"
 SHORT_SLICE = (
     "docs/test_quick_start.py",
     "long/processes/test_smoke.py",
+    "long/processes/test_read_only.py",
     "backend/test_backend.py",
     "claim/test_eras.py",
     "db",

@@ -1,5 +1,6 @@
 """A worker needs no writable folder."""
 
+import os
 import shutil
 import signal
 import subprocess
@@ -11,10 +12,12 @@ from tests.long.processes.stage import until
 from tests.long.processes.test_processes_supervisor import free_port
 from tests.support.monitoring.scrapes import scrape
 
-# Permissions do not bind root, so the command gets its own view of the mounts, in which all are read-only.
+# Without memfd_create, as on conda-forge, a worker uses /dev/shm, which read-only containers keep writable.
+MOUNTS = "findmnt -rno TARGET" + ("" if hasattr(os, "memfd_create") else " | grep -vx /dev/shm")
+# Permissions do not bind root, so the command gets its own view of the mounts, in which they are read-only.
 READ_ONLY = [
     *("unshare", "--user", "--map-root-user", "--mount", "sh", "-c"),
-    'for each in $(findmnt -rno TARGET); do mount -o remount,bind,ro "$each" 2>/dev/null; done; exec "$@"',
+    f'for each in $({MOUNTS}); do mount -o remount,bind,ro "$each" 2>/dev/null; done; exec "$@"',
     "sh",
 ]
 

@@ -30,14 +30,6 @@ SERVER_OPTIONS = {
     "autovacuum": "off",
 }
 README_SETTINGS = {"DEFAULTS": "0.6"}
-# Those of the last release's README.
-RELEASED_SETTINGS = {
-    "DEFAULT_MAX_ACTIVE_RUNS": 100,
-    "SHARE": "slots",
-    "CONCURRENCY": 20,
-    "RESERVE": 10,
-    "KEEP_PROGRESS": True,
-}
 
 
 class NotRun(Exception):
@@ -164,7 +156,7 @@ class WorkloadEnvironment:
     def quick_start(self, *, released=False, **more):
         """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair."""
         variables = {
-            "BENCH_SETTINGS": json.dumps(RELEASED_SETTINGS if released else README_SETTINGS | more),
+            "BENCH_SETTINGS": json.dumps(README_SETTINGS | more),
             "BENCH_DEFAULTS": "1",
         }
         return self._client(sys.executable, "ours", self._released() if released else ROOT, **variables)

@@ -14,8 +14,16 @@ COMMITS = {
     "0.3.0": "3e8e724",
     "0.4.0": "568236ad",
     "0.5.0": "4f43feaf",
+    "0.6.0": "4421166e",
 }
-LAST_MIGRATIONS = {"0.1.0": "0002", "0.2.0": "0010", "0.3.0": "0013", "0.4.0": "0015", "0.5.0": "0018"}
+LAST_MIGRATIONS = {
+    "0.1.0": "0002",
+    "0.2.0": "0010",
+    "0.3.0": "0013",
+    "0.4.0": "0015",
+    "0.5.0": "0018",
+    "0.6.0": "0021",
+}
 # The project of each in tests/install/released.
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}
 LAST_RELEASE = list(COMMITS)[-1]

@@ -49,10 +49,10 @@ help: ## Show this list
 test: $(VENV)/.stamp ## Run the fast tests (ARGS="path" or ARGS="-k name" selects; SHUFFLE=seed)
 	@$(PYTEST) --dist=worksteal -m 'not slow' $(ARGS)
 
-test-long: $(VENV)/.browser $(VENV)/.types ## Run the slow tests: processes, faults, interleavings, docs, browser
+test-long: $(VENV)/.browser $(VENV)/.types ## Run the slow tests of CI, or with ARGS="path" those of that path
 	@$(PYTEST) --dist=loadfile -m 'slow and not variant' $(ARGS)
 
-test-variants: $(VENV)/.browser $(VENV)/.types ## Run the slow tests' variants: other settings, sizes and releases
+test-variants: $(VENV)/.browser $(VENV)/.types ## Run the slow tests that CI leaves to the release check
 	@$(PYTEST) --dist=loadfile -m variant $(ARGS)
 
 test-oldest: $(VENV)/.stamp ## Run real workers on the oldest supported versions

@@ -22,7 +22,10 @@ pytest.register_assert_rewrite("tests.support.randomized.model_check")
 
 SLOW_FOLDERS = [Path(__file__).with_name(name) for name in ("long", "benchmarks")]
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", re.MULTILINE)
-VARIANTS = re.findall(r"^(\w\S*) *(.*)", Path(__file__).with_name("variants.txt").read_text(), re.MULTILINE)
+VARIANTS, DEFERRED = (
+    re.findall(r"^(\w\S*) *(.*)", Path(__file__).with_name(name).read_text(), re.MULTILINE)
+    for name in ("variants.txt", "deferred.txt")
+)
 COSTLY = {
     Path(__file__).parent / path
     for path in re.findall(r"^\w\S*", Path(__file__).with_name("costly.txt").read_text(), re.MULTILINE)
@@ -66,8 +69,9 @@ def pytest_collection_finish() -> None:
 def pytest_itemcollected(item: pytest.Item) -> None:
     if any(item.path.is_relative_to(folder) for folder in SLOW_FOLDERS):
         item.add_marker(pytest.mark.slow)
+    for_release = VARIANTS if _is_selection(item.config) else VARIANTS + DEFERRED
     if item.get_closest_marker("slow") and any(
-        item.nodeid.startswith(f"tests/{path}") and re.search(names, item.name) for path, names in VARIANTS
+        item.nodeid.startswith(f"tests/{path}") and re.search(names, item.name) for path, names in for_release
     ):
         item.add_marker(pytest.mark.variant)
     if _counts_as_slow(item.path, item.config):
@@ -76,8 +80,11 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 def _counts_as_slow(path: Path, config: pytest.Config) -> bool:
     """Return whether `path` is in costly.txt, and the tests were selected neither by path nor by name."""
-    is_selection = config.option.file_or_dir or config.option.keyword
-    return not is_selection and path in COSTLY
+    return not _is_selection(config) and path in COSTLY
+
+
+def _is_selection(config: pytest.Config) -> bool:
+    return bool(config.option.file_or_dir or config.option.keyword)
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -28,6 +28,7 @@ from django.utils.translation import gettext_lazy, ngettext
 from tenantfair import audit
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access, unless_denied
+from tenantfair.admin.base.customers import selects_tenants
 from tenantfair.admin.base.databases import current_alias, require_current_database
 from tenantfair.admin.base.forms import SecondsField, TenantField, typed_tenant
 from tenantfair.admin.base.links import Links, shown_tenant
@@ -43,6 +44,7 @@ from tenantfair.admin.base.markup import (
 )
 from tenantfair.admin.base.mixins import BoundedAdminMixin, batched_path, is_confirmed
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin, dropdown, text_area, text_input
+from tenantfair.compat import AnyTask
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads
 from tenantfair.core.cron import misleading_step
@@ -192,12 +194,36 @@ class PeriodicTaskForm(_PeriodicTaskForm):
         super()._update_errors(errors)  # type: ignore[misc]
 
 
+def _only_for(paths: Collection[str], form: Any) -> Any:
+    """Return a subclass of a model form that sets a task or its arguments only for the tasks of `paths`."""
+
+    class LimitedForm(form):  # type: ignore[misc]
+        def clean(self) -> Any:
+            given, row = self.cleaned_data, self.instance
+            # Not `changed_data`, which trusts the initial values that the browser sends.
+            changed = [
+                name
+                for name in ("task", *_PAYLOAD)
+                if name in given and not self.fields[name].disabled and given[name] != getattr(row, name)
+            ]
+            is_refused = changed and "task" not in self.errors and given.get("task", row.task) not in paths
+            cleaned = super().clean()
+            if is_refused:
+                text = _("You can set a task or its arguments only for the tasks in this page's %s.")
+                self.add_error(changed[0], text % "schedulable_tasks")
+            return cleaned
+
+    return LimitedForm
+
+
 class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     """Periodic tasks, under Django's four permissions of the model.
 
     A `get_queryset` that limits staff to some tenants also limits the tenants that they can enter.
     """
 
+    # The tasks, or their dotted paths, that such staff may schedule with arguments of their choice.
+    schedulable_tasks: Collection[str | AnyTask] = ()
     obeys_limits = False
     form = PeriodicTaskForm
     actions = ("run_now",)
@@ -337,7 +363,18 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     def get_form(self, request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
         form: Any = super().get_form(request, *args, **kwargs)
         form.visible = self.get_queryset(request)
-        return form
+        return self._limited(request, form)
+
+    def get_changelist_form(self, request: HttpRequest, **kwargs: Any) -> Any:
+        return self._limited(request, super().get_changelist_form(request, **kwargs))
+
+    def _limited(self, request: HttpRequest, form: Any) -> Any:
+        """Return the form for this user. Any task with any arguments could read another tenant's data."""
+        if not selects_tenants(self.get_queryset(request)):
+            return form
+        return _only_for(
+            {each if isinstance(each, str) else each.module_path for each in self.schedulable_tasks}, form
+        )
 
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any

@@ -9,10 +9,12 @@ from tenantfair import policy
 from tenantfair.admin.base.markup import exact_time
 from tenantfair.models import AuditEntry, PeriodicTask, Run
 from tenantfair.periodic import fire_due
+from tests.admin.limited_urls import AcmePeriodicTaskAdmin
 from tests.admin.test_every_page import PAGES, serve
 from tests.periodic.support import HERE, REPORT, at, configure, daily, row
 from tests.support.admin_pages import ask, messages_of, page_of, person
 from tests.support.factories import run_in
+from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db
 
@@ -130,7 +132,8 @@ def test_a_viewer_changes_nothing_and_sees_arguments_only_with_view_payload():
 
 
 @pytest.mark.urls("tests.admin.limited_urls")
-def test_limited_staff_neither_see_nor_enter_another_tenant():
+def test_limited_staff_neither_see_nor_enter_another_tenant(monkeypatch):
+    monkeypatch.setattr(AcmePeriodicTaskAdmin, "schedulable_tasks", [REPORT])
     own, other = row(), row(tenant="globex")
     client = person(*ALL)
     assert "globex" not in page_of(client.get(url("changelist"))).text
@@ -210,3 +213,31 @@ def test_limited_staff_neither_see_nor_run_the_entries(settings, limited):
 
     assert "secret" not in client.get(url("changelist")).text
     assert client.post(url("run_entry") + "?name=secret").status_code == 403
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+@pytest.mark.parametrize(
+    ("view", "typed", "listed"),
+    [
+        ("add", {"task": REPORT}, REPORT),
+        ("change", {"task": echo.module_path}, echo),
+        ("change", {"args": "[7]"}, REPORT),
+        ("change", {"kwargs": '{"days": 7}'}, REPORT),
+    ],
+)
+def test_limited_staff_set_only_the_schedulable_tasks(monkeypatch, view, typed, listed):
+    client, address = person(*ALL), url(view, *[row().pk] if view == "change" else [])
+    stored = list(PeriodicTask.objects.values())
+    ((field, (message,)),) = errors_of(client.post(address, TYPED | typed)).items()
+    assert (field, "schedulable_tasks" in message) == (*typed, True)
+    assert list(PeriodicTask.objects.values()) == stored
+
+    monkeypatch.setattr(AcmePeriodicTaskAdmin, "schedulable_tasks", [listed])
+    assert client.post(address, TYPED | typed).status_code == 302
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+def test_limited_staff_change_the_schedule_of_any_task():
+    address = url("change", row(kwargs={"days": 7}).pk)
+    person(*ALL).post(address, TYPED | {"cron": "0 9 * * *", "kwargs": '{ "days":7 }'})
+    assert PeriodicTask.objects.get().cron == "0 9 * * *"

@@ -85,6 +85,11 @@ class Access:
         may_have_own = issubclass(page.model, Batch | AuditEntry | Lease) and not self.is_limited
         if may_have_own or not getattr(page, "obeys_limits", False):
             return selects_tenants(page.get_queryset(self.request))
+        return self.selects_tenants
+
+    @property
+    def selects_tenants(self) -> bool:
+        """Whether the runs or the tenants are limited by their owner, and not only by their state or task."""
         return selects_tenants(self._queryset(Run)) or selects_tenants(self._queryset(Partition))
 
     def may_view(self, model: type[Model]) -> bool:

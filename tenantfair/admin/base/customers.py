@@ -11,8 +11,9 @@ from django.apps import apps
 from django.contrib.auth import get_user_model
 from django.contrib.auth.models import Permission, PermissionsMixin
 from django.db import connections, router
-from django.db.models import Model, QuerySet
+from django.db.models import Exists, Lookup, Model, QuerySet, Subquery
 from django.db.models.expressions import Col
+from django.db.models.sql import Query
 from django.db.models.sql.where import AND, WhereNode
 from django.http import HttpRequest
 
@@ -24,6 +25,10 @@ from tenantfair.models import Run
 # The fields by which a project can tell whose row it is.
 _IDENTIFYING: Final = frozenset(
     {"scope_key", "tenant_id", "tenant", "parent", "id", "run_id", "batch_id", "args", "kwargs"}
+)
+# The lookups that the rows of many owners meet.
+_BROAD_LOOKUPS: Final = frozenset(
+    {"isnull", "gt", "gte", "lt", "lte", "range", "has_key", "has_keys", "has_any_keys"}
 )
 
 
@@ -82,15 +87,44 @@ def _schema_of(model: type[Model], alias: str | None = None) -> str | None:
 
 def selects_tenants(queryset: QuerySet[Any]) -> bool:
     """Return whether a queryset selects rows by their owner, and not only by their state or task."""
-    return _selects(queryset.query.where, queryset.model)
+    return _selects(queryset.query.where)
 
 
-def _selects(condition: Any, model: type[Model]) -> bool:
+def _selects(condition: Any) -> bool:
     if isinstance(condition, WhereNode):
-        parts = [_selects(child, model) for child in condition.children]
+        parts = [_selects(child) for child in condition.children]
         return not condition.negated and any(parts) and (condition.connector == AND or all(parts))
-    while hasattr(condition, "lhs"):  # a lookup or a transform
-        condition = condition.lhs
-    if isinstance(condition, Col) and issubclass(model, condition.target.model):
-        return condition.target.name in _IDENTIFYING
-    return True  # a join, a subquery, raw SQL or `none()`
+    if not isinstance(condition, Lookup):
+        return True  # raw SQL or `none()`
+    subject = condition.lhs
+    while hasattr(subject, "lhs"):  # a transform
+        subject = subject.lhs
+    if isinstance(subject, Exists):
+        return bool(condition.rhs) and _selects_rows(subject.query)
+    if not isinstance(subject, Col):
+        return condition.lookup_name not in _BROAD_LOOKUPS or isinstance(subject, Query | Subquery)
+    model = subject.target.model
+    if model._meta.app_label == "tenantfair":
+        return subject.target.name in _IDENTIFYING and _names_values(condition)
+    is_missing = condition.lookup_name == "isnull" and condition.rhs
+    return _names_values(condition) or not (is_missing or _is_shared(model))
+
+
+def _names_values(lookup: Lookup[Any]) -> bool:
+    """Return whether a lookup asks for particular values, and not for what any owner's rows may have."""
+    name, value = lookup.lookup_name, lookup.rhs
+    if name in _BROAD_LOOKUPS or value is None or isinstance(value, bool | Col):
+        return False
+    if isinstance(value, Query | Subquery):
+        return _selects_rows(value if isinstance(value, Query) else value.query)
+    # Every text starts with the empty one, and every object contains the empty one.
+    return name in {"exact", "iexact", "in"} or value not in ("", [], {})
+
+
+def _selects_rows(query: Query) -> bool:
+    """Return whether a subquery reads less than what all customers share."""
+    return bool(query.combinator) or not (query.model and _is_shared(query.model)) or _selects(query.where)
+
+
+def _is_shared(model: type[Model]) -> bool:
+    return _schema_of(model) == public_schema()

@@ -17,7 +17,7 @@ from django.utils.translation import ngettext, ngettext_lazy
 
 from tenantfair import policy
 from tenantfair.admin.base import names
-from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.access import Access, actor_of, unless_denied
 from tenantfair.admin.base.customers import is_customer
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import PauseLengthField, require_option_support
@@ -29,6 +29,8 @@ from tenantfair.admin.tenants.forms import change_text, override_text, to_tenant
 from tenantfair.admin.tenants.listing import attach_inspections, inspection_of
 from tenantfair.exceptions import InvalidOption, NotInitialized, StaleVersion, TenantMoved
 from tenantfair.models import Partition
+from tenantfair.monitoring import origins
+from tenantfair.policy.options import CAP, CONFIGURABLE, CONFIGURED
 from tenantfair.runs.removal import RemovalResult, removal_step, remove_tenant
 from tenantfair.tenants import TENANTLESS
 
@@ -217,24 +219,44 @@ def _report_resets(page: TenantAdmin, request: HttpRequest, outcomes: Counter[st
 # Removal
 
 
-def _may_remove(page: TenantAdmin, request: HttpRequest) -> bool:
-    # A removal also deletes the tenant's cap and pause, which a customer must not lift in that way.
-    keeps_limits = is_customer(request) and not page.has_change_permission(request)
-    return request.user.has_perm(_REMOVE_PERMISSION) and not keeps_limits
+def _may_remove(page: TenantAdmin, request: HttpRequest, scope_key: str) -> bool:
+    if not request.user.has_perm(_REMOVE_PERMISSION):
+        return False
+    if page.has_change_permission(request):
+        return True
+    # A removal also deletes the tenant's limits and pause, which its staff must not lift in that way.
+    return not is_customer(request) and not (
+        Access(page.admin_site, request).selects_tenants and _has_limits(scope_key, actor_of(request))
+    )
+
+
+def _has_limits(scope_key: str, actor: str) -> bool:
+    """Return whether a tenant has an option, other than the pause with which `actor` began to remove it."""
+    tenant = Partition.objects.using(current_alias()).filter(scope_key=scope_key)
+    if not tenant.filter(CONFIGURED).exists():
+        return False
+    if any(tenant.filter(option.is_set).exists() for option in (CAP, *CONFIGURABLE)):
+        return True
+    origin = None
+    with unless_denied(current_alias()):
+        origin = origins.of_tenants([scope_key], using=current_alias())
+    return origin is None or origin.actor != actor
 
 
 def removal_url(page: TenantAdmin, request: HttpRequest, scope_key: str) -> str:
     """Return the URL of the page that removes a tenant; empty if the user may not remove tenants."""
-    return page.url("remove", quoted_id(scope_key)) if _may_remove(page, request) else ""
+    return page.url("remove", quoted_id(scope_key)) if _may_remove(page, request, scope_key) else ""
 
 
 def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> HttpResponse:
     """Ask on GET. On POST do one bounded step of the removal, without waiting for running runs."""
-    if not _may_remove(page, request):
+    if not request.user.has_perm(_REMOVE_PERMISSION):
         raise PermissionDenied
     scope_key = page.get_object(request, unquote(object_id)).scope_key
     if not Access(page.admin_site, request).unhidden_tenants.filter(pk=scope_key).exists():
         raise Http404
+    if not _may_remove(page, request, scope_key):
+        raise PermissionDenied
     tenant, name, using = scope_key or TENANTLESS, scope_label(scope_key), current_alias()
     back_url = tenant_url(page, scope_key)
     has_begun = request.method == "POST"

@@ -77,3 +77,30 @@ def test_it_needs_its_own_permission_and_that_to_view(operator):
     for staff in (others, person("remove_tenant")):
         assert staff.get(ACME).status_code == staff.post(ACME).status_code == 403
     assert tenants() == {"acme"}
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+@pytest.mark.parametrize(
+    "limit",
+    [
+        lambda: policy.pause("acme"),
+        lambda: policy.put_override("acme", 2),
+        lambda: policy.configure("acme", rate="1/m"),
+        lambda: policy.configure("acme", parent="holding"),
+    ],
+)
+def test_limited_staff_shed_no_limit_that_they_may_not_change(operator, limit):
+    limit()
+    assert ACME not in page_of(operator.get(partition_url("acme"))).links
+    assert (operator.post(ACME).status_code, "acme" in tenants()) == (403, True)
+    person("override_cap", "remove_tenant").post(ACME)
+    assert "acme" not in tenants()
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+def test_limited_staff_continue_the_removal_of_a_tenant_without_limits(operator):
+    run = run_in("claimed", claimed_at=Now())
+    assert (operator.post(ACME).status_code, Partition.objects.get().paused) == (200, True)
+    runs.cancel(run.run_id)
+    operator.post(ACME)
+    assert not tenants()

@@ -57,7 +57,7 @@ FILES = {
         from django.contrib import admin
         from django.contrib.auth.models import Permission, User
         from django.db import connection
-        from django.db.models import Q
+        from django.db.models import Exists, F, OuterRef, Q
         from django.test import Client
         from django_tenants.utils import schema_context
         from customers.models import Customer, Domain
@@ -143,6 +143,28 @@ FILES = {
             Limited.has_override_permission = lambda page, request: False
             return [before, signed_in("acme").post(url).status_code, signed_in("public").get(url).status_code]
 
+        def by_lookup():
+            client, schemas = signed_in("acme"), Customer.objects.values("schema_name")
+            of_run = schemas.filter(schema_name=OuterRef("scope_key"))
+
+            def status(limit):
+                LIMITS["run"] = limit
+                return client.get("/limited/tenantfair/run/").status_code
+
+            broad = [
+                Q(tenant_id__isnull=False), Q(tenant_id=None), Q(scope_key__gt=""), Q(id__range=(0, 99)),
+                Q(kwargs__has_key="account"), Q(kwargs__has_any_keys=["account"]), Q(kwargs__shown=True),
+                Q(scope_key__startswith=""), Q(kwargs__contains={}), Q(scope_key=F("tenant_id")),
+                Q(job__isnull=False), Q(job=None), Q(scope_key__in=schemas), Exists(of_run),
+            ]
+            narrow = [
+                Q(tenant_id__isnull=False, scope_key="acme"), Q(scope_key__startswith="acme"), Q(id__in=[2]),
+                Q(kwargs__account=1), Q(args__contains=["of acme"]),
+                Q(scope_key__in=schemas.filter(domains__domain="acme")), Exists(of_run.filter(pk=2)),
+                Q(scope_key__in=User.objects.values("username")),
+            ]
+            return [[status(limit) for limit in limits] for limits in (broad, narrow)]
+
         def by_limit():
             own, client, seen = Q(scope_key="acme"), signed_in("acme"), {}
             for name, limits in {
@@ -210,3 +232,7 @@ def test_a_customer_gets_just_the_pages_that_are_limited_to_a_tenant(project):
 
 def test_a_customer_that_may_not_change_its_limits_cannot_shed_them_by_removing_itself(project):
     assert project.evaluate("removal_without_overrides") == [200, 403, 200]
+
+
+def test_a_filter_that_cannot_pick_out_an_owner_opens_no_page(project):
+    assert project.evaluate("by_lookup") == [[403] * 14, [200] * 8]

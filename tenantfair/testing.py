@@ -26,8 +26,7 @@ from tenantfair.claim.records import Lease
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, InvalidTask, Task, task_backends
 from tenantfair.core import payloads, values
 from tenantfair.core.task_options import signature_of
-from tenantfair.db import Database
-from tenantfair.db.tenant_schemas import schema_restored
+from tenantfair.db import Database, scopes
 from tenantfair.db.transactions import kept_usable
 from tenantfair.exceptions import ConfigurationError, InvalidRun
 from tenantfair.execution import LeaseMonitor, RunContext, execute, from_lease, in_memory
@@ -353,5 +352,5 @@ def _batches_at(
 def _run(lease: Lease, database: Database) -> Outcome:
     """Run one attempt. In a transaction it gets a savepoint, so that its errors leave the test usable."""
     monitor = LeaseMonitor(expects_other_code=False, backoff=longest_retry_backoff)
-    with kept_usable(database.connection), schema_restored():
+    with kept_usable(database.connection), scopes.restored():
         return execute(lease, using=database.alias, worker_id="drain", monitor=monitor, caches=SharedCaches())

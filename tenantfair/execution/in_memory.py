@@ -19,7 +19,7 @@ from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTask, AnyTaskResult, TaskResultStatus
 from tenantfair.core import payloads
 from tenantfair.core.task_options import options_of
-from tenantfair.db.tenant_schemas import schema_restored
+from tenantfair.db import scopes
 from tenantfair.db.transactions import kept_usable
 from tenantfair.execution.context import Attempt, LeaseMonitor
 from tenantfair.execution.ended import Ended, EndState, stored_end
@@ -149,7 +149,7 @@ def _execute(run: _Run, due: deque[_Run]) -> Outcome:
     run.lease = run.lease._replace(claimed_at=timezone.now(), worker_ids=starts)
     steps = Steps(_Attempt(run), _WORKER_ID, SharedCaches())
     steps.context.run(_following.set, due)
-    with schema_restored(), ExitStack() as stack:
+    with scopes.restored(), ExitStack() as stack:
         for connection in connections.all(initialized_only=True):
             if connection.in_atomic_block:
                 stack.enter_context(kept_usable(connection))

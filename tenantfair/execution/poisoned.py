@@ -5,12 +5,14 @@ from __future__ import annotations
 import logging
 from contextlib import suppress
 from contextvars import Context
+from functools import partial
 from typing import Any
 
 from tenantfair import frameworks, runs
 from tenantfair.claim.records import Poisoned
 from tenantfair.compat import signals, task_backends
 from tenantfair.core.errors import error_record
+from tenantfair.db import scopes
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.exceptions import RunNotFound, RunPoisoned
 from tenantfair.execution.resolve import UnknownTask, resolve
@@ -48,7 +50,12 @@ def report_poisoned(logger: logging.Logger, run: Poisoned, worker_id: str | None
 
     def send() -> None:
         with hooks.reporting(facts, log=logger), suppress(RunNotFound, UnknownTask), schema_restored():
-            Context().run(_send_finished, logger, runs.get(run.run_id, using=using), error, facts)
+            view = runs.get(run.run_id, using=using)
+            finish = partial(_send_finished, logger, view, error, facts)
+            if hooks.has_projects_context(view.backend):  # a view may have reaped the run
+                Context().run(scopes.call_in_thread, finish)
+            else:
+                Context().run(finish)
 
     announcing.caller.get()(send)
 

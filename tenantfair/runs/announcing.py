@@ -42,4 +42,6 @@ def cancelled(
                 caller.get()(partial(send, *group))
 
     if groups:
-        transaction.on_commit(send_all, using=alias)
+        transaction.on_commit(
+            send_all if expired else partial(hooks.keeping_scope, groups, send_all), using=alias
+        )

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
-from typing import Any, TypeAlias
+from contextvars import ContextVar
+from typing import Any, Final, TypeAlias
 
 from django.dispatch import Signal
 
 from tenantfair import metrics
 from tenantfair.compat import task_backends
 from tenantfair.core.errors import bounded
-from tenantfair.db.tenant_schemas import schema_restored, tenant_connection
+from tenantfair.db import scopes
+from tenantfair.db.tenant_schemas import tenant_connection
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.tenants import TENANTLESS, run_tenant, tenant_from, tenant_text
 
@@ -20,6 +22,9 @@ logger = logging.getLogger("tenantfair.execution")
 
 # Returns the attributes of the log record. It is called only after an error.
 Facts: TypeAlias = Callable[[], Mapping[str, Any]]
+
+# Whether this is a thread of `keeping_scope()` that is in no backend's context yet.
+_is_new_thread: Final = ContextVar("tenantfair_is_new_thread", default=False)
 
 
 def count_error() -> None:
@@ -64,16 +69,41 @@ def working_for(tenant_id: str | None, backend_alias: str, *, has_caller: bool =
     """Run the block with a run's tenant and in its backend's context, whose errors are only reported.
 
     So the runs of a tenant whose schema is gone can still be cancelled. With `has_caller`, the context is not
-    entered if the caller is in it, because leaving it may reset what the caller has set up.
+    entered if the caller is in it, because leaving it may reset what the caller has set up. Any other
+    caller needs `keeping_scope()` around this.
     """
-    is_entered = has_caller and _is_callers(tenant_id, backend_alias)
-    with run_tenant(tenant_id), schema_restored(), ExitStack() as stack:
+    is_entered = has_caller and not _is_new_thread.get() and _is_callers(tenant_id, backend_alias)
+    with run_tenant(tenant_id), scopes.restored(), ExitStack() as stack:
+        stack.callback(_is_new_thread.reset, _is_new_thread.set(False))
         if not is_entered and backend_alias in task_backends:
             with reporting():
                 stack.enter_context(attempt_context(task_backends[backend_alias], tenant_id))
         yield
         with reporting():
             stack.close()
+
+
+def keeping_scope(owners: Iterable[tuple[str | None, str]], function: Callable[[], object]) -> None:
+    """Call a function that is `working_for()` these tenants and backends, and keep the caller's own scope."""
+
+    def in_thread() -> None:
+        _is_new_thread.set(True)
+        function()
+
+    if not _is_new_thread.get() and any(
+        has_projects_context(alias) and not _is_callers(tenant_id, alias) for tenant_id, alias in owners
+    ):
+        scopes.call_in_thread(in_thread)
+    else:
+        function()
+
+
+def has_projects_context(backend_alias: str) -> bool:
+    """Return whether the project has written a backend's `attempt_context()`. Ours restore the scope."""
+    with suppress(Exception):  # the alias is unknown here, or its backend has no context
+        backend: Any = task_backends[backend_alias]
+        return not backend.attempt_context.__module__.startswith("tenantfair.")
+    return False
 
 
 def _is_callers(tenant_id: str | None, backend_alias: str) -> bool:

@@ -130,8 +130,9 @@ def test_a_cancel_is_announced_for_each_tenant_and_does_not_enter_the_callers_co
     for owner in ("acme", "globex", "acme", runs.TENANTLESS):
         runs.enqueue(echo, tenant_id=owner)
     with tenant("globex"):
+        runs.cancel_many(tenant_id="globex")
         runs.cancel_many(task=echo)
-    assert SEEN == [("acme", "acme"), ("globex", None), (None, None)]
+    assert SEEN == [("globex", None), ("acme", "acme"), (None, None)]
 
 
 def test_a_cancel_is_announced_even_if_the_context_cannot_be_entered(install):

@@ -31,8 +31,12 @@ _DELAY: Final = timedelta(minutes=1)
 
 def announce(cancelled: QuerySet[Run]) -> None:
     """Store the state REVOKED and send `task_revoked` for each run."""
-    if not _is_needed():
-        return
+    if _is_needed():
+        tenants = set(cancelled.values_list("tenant_id", flat=True))
+        revoking.keeping_scope(tenants, partial(_announce_each, cancelled))
+
+
+def _announce_each(cancelled: QuerySet[Run]) -> None:
     # One at a time, because messages can be large.
     for pk in _of_project(cancelled).values_list("pk", flat=True):
         for tenant_id, args, state in cancelled.filter(pk=pk).values_list("tenant_id", "args", "state"):

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Final
+from uuid import UUID
 
 from celery import states
 from celery.backends.base import DisabledBackend
@@ -62,6 +63,12 @@ def working_for(tenant_id: str | None) -> Iterator[None]:
         yield
 
 
+def keeping_scope(tenants: Iterable[str | None], function: Callable[[], object]) -> None:
+    """Call a function that is `working_for()` these tenants, and keep the caller's own scope."""
+    backend = task_named(PLACEHOLDER).backend
+    hooks.keeping_scope([(tenant_id, backend) for tenant_id in tenants], function)
+
+
 def announce(message: Message, *, terminated: bool = False) -> None:
     """Store the state REVOKED, fail the task's chord if it has one, and send `task_revoked`."""
     app = loaded_app()
@@ -76,6 +83,10 @@ def _revoke_run(task_id: str, terminate: bool, alias: str) -> None:
     run = runs.get(run_id, using=alias)
     if not run.task_path.startswith(PREFIX) or (SIGNAL in run.pending_signals and not terminate):
         return
+    keeping_scope([run.tenant_id], partial(_signal_and_cancel, run_id, terminate, alias))
+
+
+def _signal_and_cancel(run_id: UUID, terminate: bool, alias: str) -> None:
     with transaction.atomic(using=alias):
         try:
             # This locks the run, so no worker claims it between here and the cancel.

@@ -263,6 +263,19 @@ FILES = {
                 runs.cancel_many(unique_key="cancelled")
                 return [heard, connection.schema_name]
 
+        def cancel_with_a_context_that_resets():
+            from contextlib import contextmanager
+            from tenantfair.contrib.django_tenants import DjangoTenantsBackend
+
+            @contextmanager
+            def resetting(backend, tenant_id):
+                connection.set_schema(tenant_id or "public")
+                yield
+                connection.set_schema_to_public()
+
+            DjangoTenantsBackend.attempt_context = resetting
+            return cancel_in_acme()
+
         def with_one_connection():
             settings.DATABASES["default"]["CONN_MAX_AGE"] = None
             settings.TENANT_LIMIT_SET_CALLS = True
@@ -394,8 +407,9 @@ def test_a_tenant_is_created_and_migrated_back_inside_a_transaction(project):
     }
 
 
-def test_a_cancel_is_announced_in_each_runs_schema(project):
-    assert project.evaluate("cancel_in_acme") == [["acme", "public", "globex"], "acme"]
+@pytest.mark.parametrize("scene", ["cancel_in_acme", "cancel_with_a_context_that_resets"])
+def test_a_cancel_is_announced_in_each_runs_schema(project, scene):
+    assert project.evaluate(scene) == [["acme", "public", "globex"], "acme"]
 
 
 def test_a_tenant_is_created_in_a_test_case(project):

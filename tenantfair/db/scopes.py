@@ -1,0 +1,53 @@
+"""Keeps the tenant scope that a caller has set up, while a backend's `attempt_context()` sets another.
+
+Such a context may clear the scope when it is left, whatever that was before.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from contextvars import copy_context
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from tenantfair.db import dedicated
+from tenantfair.db.tenant_schemas import schema_restored, with_current_schema
+
+
+@contextmanager
+def restored() -> Iterator[None]:
+    """Put back the schema of django-tenants and the tenant of django-multitenant after the block."""
+    with schema_restored(), ExitStack() as stack:
+        if multitenant := sys.modules.get("django_multitenant.utils"):
+            stack.callback(multitenant.set_current_tenant, multitenant.get_current_tenant())
+        yield
+
+
+def call_in_thread(function: Callable[[], object]) -> None:
+    """Call `function` with thread-locals and sessions of its own, but in the caller's open transactions."""
+    shared = [
+        each
+        for each in connections.all(initialized_only=True)
+        if each.connection is not None and not each.autocommit
+    ]
+    with ExitStack() as stack, ThreadPoolExecutor(1) as thread:
+        for connection in shared:
+            connection.inc_thread_sharing()
+            stack.callback(connection.dec_thread_sharing)
+        thread.submit(copy_context().run, _call, with_current_schema(function), shared).result()
+
+
+def _call(function: Callable[[], object], shared: list[BaseDatabaseWrapper]) -> None:
+    with ExitStack() as stack:
+        stack.callback(connections.close_all)
+        for alias, settings in list(connections.settings.items()):
+            if settings["OPTIONS"].get("pool"):  # callers may hold all its connections
+                own = stack.enter_context(closing(dedicated.create(alias, settings["OPTIONS"])))
+                stack.enter_context(dedicated.installed(own))
+        for connection in shared:
+            stack.enter_context(dedicated.installed(connection))
+        function()

@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from itertools import count
 from typing import Any, Final
+from uuid import UUID
 
 from django.db import IntegrityError, OperationalError
 from django.db.models import Exists, F, OuterRef, Q, QuerySet
@@ -19,13 +20,13 @@ from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases, placement, policy
 from tenantfair.core import values
-from tenantfair.db import Database, deleting, migrating, plans
+from tenantfair.db import Database, deleting, plans
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized, TenantMoved, WaitRefused
 from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
 from tenantfair.policy.options import CAP, CONFIGURABLE
 from tenantfair.policy.tenants import leave_group
-from tenantfair.runs import bulk, selection
+from tenantfair.runs import bulk, cancelled_tasks, selection
 from tenantfair.runs.batches import marking
 from tenantfair.runs.progress import current_meter
 from tenantfair.runs.pruning import HAS_NO_RUNS, Deletion
@@ -44,9 +45,11 @@ _CANCEL_WITHOUT_ON_END: Final = replace(CANCEL, columns={**CANCEL.columns, "on_e
 class RemovalResult:
     """What one call did. Unless `removed` is true, the tenant is still there, paused.
 
-    `running` counts the runs that are still in progress, and `protected` the rows that the project's foreign
-    keys keep. A dry run counts what it would cancel and delete. `remains_on` names a database that the call
-    does not cover and that has the tenant: `removed` is then about the given database only.
+    `running` counts the runs that are still in progress, also cancelled ones whose tasks have not stopped
+    yet. `protected` counts the rows that the project's foreign keys keep.
+
+    A dry run counts what it would cancel and delete. `remains_on` names a database that the call does
+    not cover and that has the tenant: `removed` is then about the given database only.
     """
 
     removed: bool = False
@@ -224,7 +227,7 @@ class _Removal:
             cancelled=idle,
             deleted=idle + running + self.finished.count(),
             periodic_tasks=self.periodic.count(),
-            running=running,
+            running=running + self._count_cancelled_tasks(cancelled_tasks.unreported(self.finished)),
         )
 
     def advance(self, limit: int | None, *, only_runs: bool = False) -> RemovalResult:
@@ -237,8 +240,13 @@ class _Removal:
             # Or cancelling the last member would insert what follows it.
             if marking.mark_cancelled(self.database, self.scope_key) is None:
                 return self.result
+            # Read first, because the runs that this call cancels are idle, however lately they have started.
+            claimed, unreported = self.running.count(), cancelled_tasks.unreported(self.finished)
             self._cancel(limit)
-            self._report(running=self.running.count())
+            running = self.running.count()
+            if running < claimed:  # someone may have cancelled one meanwhile
+                unreported = cancelled_tasks.unreported(self.finished)
+            self._report(running=running + self._count_cancelled_tasks(unreported))
             if not self.result.running:
                 self._delete_runs(limit)
                 self._delete_batches(limit)
@@ -248,6 +256,11 @@ class _Removal:
             if not self.database.is_contention(error):
                 raise
         return self.result
+
+    def _count_cancelled_tasks(self, unreported: set[UUID]) -> int:
+        """Count the cancelled runs whose tasks may still execute. A task does not wait for itself."""
+        found, meter = unreported | cancelled_tasks.reported(self.finished, self.aliases), current_meter()
+        return len(found - {meter and meter.run_id})
 
     def _exists(self) -> bool:
         return self.partition.exists() or self.periodic.exists() or self.has_runs()
@@ -310,9 +323,8 @@ class _Removal:
 
     def _cancel(self, limit: int | None) -> None:
         earlier = self.result.cancelled
-        has_ends = not migrating.lacks_column(self.database.alias, Run._meta.db_table, "on_end")
         bulk.change_all(
-            _CANCEL_WITHOUT_ON_END if has_ends else CANCEL,
+            _CANCEL_WITHOUT_ON_END,
             self.idle,
             limit=limit,
             record=lambda done, _: self._record(replace(self.result, cancelled=earlier + done.changed)),

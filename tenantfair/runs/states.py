@@ -11,7 +11,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import reduce
 from typing import Any, Final, Literal, cast
 
@@ -20,7 +20,7 @@ from django.db.models.functions import Now
 from django.db.models.lookups import In
 
 from tenantfair import databases
-from tenantfair.db import Database, plans
+from tenantfair.db import Database, migrating, plans
 from tenantfair.models import Run
 from tenantfair.models.runs import PAST_FAILURES
 
@@ -246,6 +246,12 @@ class Transition:
     states: tuple[State, ...]
     columns: Mapping[str, Any]
 
+    def columns_on(self, alias: str) -> Mapping[str, Any]:
+        """Return the columns, without those that the table lacks in a project's older data migration."""
+        added = self.columns.keys() & {"on_end", "wait_until"}
+        missing = {name for name in added if migrating.lacks_column(alias, Run._meta.db_table, name)}
+        return {name: value for name, value in self.columns.items() if name not in missing}
+
 
 NO_CLAIM: Final[Mapping[str, Any]] = {"claim_token": None, "claimed_at": None, "claimed_by": None}
 # Every transition revokes the claim and frees the slot.
@@ -258,11 +264,18 @@ _FREED: Final[Mapping[str, Any]] = {
     "poison_reason": None,
 }
 QUEUED: Final[Mapping[str, Any]] = {**_FREED, "status": Run.Status.RUNNING, "wake_at": Now()}
+# Moves the end of a wait past the last attempt, so that a signal no longer counts as too late for it.
+_REOPENED: Final = Case(
+    When(wait_until__lte=F("last_attempted_at"), then=F("last_attempted_at") + timedelta(microseconds=1)),
+    default=F("wait_until"),
+)
 
 CANCEL: Final = Transition(
     "cancel", UNFINISHED, {**_FREED, "status": Run.Status.CANCELLED, "wake_at": None, "finished_at": Now()}
 )
 RETRY: Final = Transition(
-    "retry", ("poisoned", "failed"), {**QUEUED, "failures": 0, "finished_at": None, "expires_at": None}
+    "retry",
+    ("poisoned", "failed"),
+    {**QUEUED, "failures": 0, "finished_at": None, "expires_at": None, "wait_until": _REOPENED},
 )
 RUN_NOW: Final = Transition("run_now", ("scheduled",), {"wake_at": Now()})

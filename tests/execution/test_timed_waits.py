@@ -112,6 +112,21 @@ def test_a_signal_after_a_timeout_is_kept_from_retries(outcome, expected, is_run
     assert result_of(run_id, "1m") == expected
 
 
+@pytest.mark.parametrize("retry", [runs.retry, lambda _: runs.retry_many(task=approve)])
+@pytest.mark.parametrize("sent", ["before", "after", None])
+def test_an_operators_retry_sees_a_late_signal(retry, sent):
+    run_id = enqueue()
+    runs.finish([runs.Waiting(lease(), delay=NOW)])
+    held = lease()
+    if sent == "before":
+        runs.signal(run_id, "yes")
+    runs.finish([runs.Failed(held, ERROR)])
+    retry(run_id)
+    if sent == "after":
+        runs.signal(run_id, "yes")
+    assert result_of(run_id) == ("approved" if sent else "timed out")
+
+
 def test_a_signal_after_a_timeout_reaches_a_task_that_yields():
     run_id = enqueue()
     runs.finish([runs.Waiting(lease(), delay=NOW)])

@@ -73,6 +73,7 @@ class Settings:
     threads_inherit_schema: bool = False
     keep_progress: bool = False
     early_retry_loop: bool = False
+    yield_needs_new_state: bool = False
     keep_connections: bool = True
     poll_interval: float = 1.0
     lease_seconds: int = 60
@@ -522,6 +523,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "THREADS_INHERIT_SCHEMA": _boolean,
     "KEEP_PROGRESS": _boolean,
     "EARLY_RETRY_LOOP": _boolean,
+    "YIELD_NEEDS_NEW_STATE": _boolean,
     "KEEP_CONNECTIONS": _boolean,
     "LISTEN": _boolean,
     "LISTEN_DATABASE": _alias,

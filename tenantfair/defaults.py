@@ -1,6 +1,6 @@
 """The values that `TENANTFAIR["DEFAULTS"]` selects. Only `conf.py` reads them.
 
-The table of a released version never changes. No table deletes runs or sets a time limit.
+What a released version selects never changes. No table deletes runs or sets a time limit.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ BY_VERSION: Final[Mapping[str, Mapping[str, object]]] = {
         "THREADS_INHERIT_SCHEMA": True,
         "EVENT_LOOP_SYNC_CONNECTIONS": 20,
         "EARLY_RETRY_LOOP": True,
+        "YIELD_NEEDS_NEW_STATE": True,
     },
 }
 

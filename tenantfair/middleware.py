@@ -8,8 +8,8 @@ from functools import partial
 from typing import Any, cast
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
-from django.core.exceptions import BadRequest, SynchronousOnlyOperation
-from django.http import HttpRequest
+from django.core.exceptions import BadRequest, PermissionDenied, SynchronousOnlyOperation
+from django.http import Http404, HttpRequest
 from django.http.response import HttpResponseBase
 from django.utils.module_loading import import_string
 
@@ -68,19 +68,18 @@ class _RequestTenant:
         self._outer = chosen_tenant()
         tenant_id = _valid(tenant_of(request)) or self._outer
         # One tuple, because the threads of a request may ask at the same time.
-        self._last = (*self._credentials(), tenant_id)
+        self._last = self._first = (*self._credentials(), tenant_id)
 
     def __call__(self) -> str | None:
         (user, auth), (last_user, last_auth, tenant_id) = self._credentials(), self._last
-        if user is not last_user or auth is not last_auth:
-            ask = partial(self._ask_again, user, auth, tenant_id)
-            with tenant_from(self._outer):  # for a function that reads the current tenant
-                try:
-                    tenant_id = ask()
-                except SynchronousOnlyOperation:  # it queries, and the caller is a coroutine
-                    tenant_id = on_other_connections(ask)
-            self._last = user, auth, tenant_id
-        return tenant_id
+        if user is last_user and auth is last_auth:
+            return tenant_id
+        ask = partial(self._ask_again, user, auth, tenant_id)
+        with tenant_from(tenant_id):  # for a lazy user whose lookup reads the current tenant
+            try:
+                return ask()
+            except SynchronousOnlyOperation:  # it queries, and the caller is a coroutine
+                return on_other_connections(ask)
 
     def _credentials(self) -> tuple[Any, Any]:
         user, auth = getattr(self._request, "user", None), getattr(self._request, "auth", None)
@@ -88,14 +87,40 @@ class _RequestTenant:
 
     def _ask_again(self, user: Any, auth: Any, earlier: str | None) -> str | None:
         request: Any = self._request
-        if _is_signed_in(auth):
-            # Django Ninja stores its user there, and leaves `request.user` to the session.
+        # Django Ninja stores its user there, and leaves `request.user` to the session.
+        if is_in_auth := _is_signed_in(auth):
             request = copy(request)
-            request.user = user = auth
-        if _is_signed_in(user):
-            return _valid(self._tenant_of(request)) or self._outer
+            request.user = auth
+        is_signed_in, found = is_in_auth or _is_signed_in(user), None
+        try:
+            if is_signed_in or auth is not None:
+                with tenant_from(self._outer):  # for a function that reads the current tenant
+                    found = self._tenant_of(request)
+        except SynchronousOnlyOperation:
+            raise
+        except Exception as error:  # the view may have deleted the token, or not yet created the account
+            first = self._first_answer(user, auth)
+            if first is None and auth is not None and _is_refusal(error):
+                raise
+            return first  # it is not kept, because the next call may succeed
         # A view that signs its user out may still enqueue for that account.
-        return earlier if auth is None else _valid(self._tenant_of(request)) or earlier
+        tenant_id = _valid(found) or (self._first_answer(user, auth) if is_signed_in else earlier)
+        self._last = user, auth, tenant_id
+        return tenant_id
+
+    def _first_answer(self, user: Any, auth: Any) -> str | None:
+        """Return the tenant that the view began with, unless it is that of another signed-in user."""
+        first_user, first_auth, tenant_id = self._first
+        if not _is_signed_in(first_user):
+            return tenant_id
+        # A new credential beside the session's user is Ninja's, and decides instead of that user.
+        is_by_auth = user is first_user and auth is not None and auth is not first_auth
+        return tenant_id if first_user == (auth if is_by_auth else user) else self._outer
+
+
+def _is_refusal(error: Exception) -> bool:
+    """Return whether Django or an API framework answers this error with a status of its own."""
+    return isinstance(error, BadRequest | Http404 | PermissionDenied) or hasattr(error, "status_code")
 
 
 def _is_signed_in(user: object) -> bool:

@@ -1,18 +1,24 @@
 """A view enqueues for the user whom it sees, also if it authenticates that user itself."""
 
+from unittest.mock import Mock
+
 import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth import logout
-from django.contrib.auth.models import User
+from django.contrib.auth.models import AnonymousUser, User
+from django.core.exceptions import PermissionDenied
 from django.http import JsonResponse
 from django.test import AsyncClient, Client
 from django.urls import path
+from django.utils.functional import SimpleLazyObject
 from ninja import NinjaAPI
 from ninja.security import HttpBearer
 from rest_framework.authentication import SessionAuthentication, TokenAuthentication
 from rest_framework.decorators import api_view, authentication_classes
+from rest_framework.exceptions import AuthenticationFailed
 
 from tenantfair import InvalidTask
+from tenantfair.middleware import TenantMiddleware
 from tenantfair.models import Run
 from tenantfair.tenants import current_tenant, tenant
 from tests.support.tasks import echo
@@ -122,3 +128,48 @@ def test_a_user_without_a_tenant_does_not_get_that_of_the_session(get):
 def test_an_invalid_id_is_a_bad_request(get, url, token, session):
     assert get(url, token, session).status_code == 400
     assert not Run.objects.exists()
+
+
+@pytest.fixture
+def tenants_seen(rf, settings):
+    """Return what a view reads twice after it has set the credentials, given the function's answers."""
+    settings.TENANTFAIR = settings.TENANTFAIR | {"TENANT_FROM_REQUEST": f"{__name__}.account_of"}
+
+    def seen(answers, first_user, user, auth=None):
+        def view(request):
+            request.user, request.auth = user, auth
+            return [current_tenant(), current_tenant()]
+
+        middleware, request = TenantMiddleware(view), rf.get("/")
+        middleware.tenant_of, request.user = Mock(side_effect=answers), first_user
+        return middleware(request)
+
+    return seen
+
+
+@pytest.mark.parametrize("failure", [None, User.DoesNotExist, AttributeError, AuthenticationFailed])
+@pytest.mark.parametrize("first_user", [AnonymousUser(), User(pk=1)])
+def test_the_first_answer_applies_if_the_second_question_fails(tenants_seen, failure, first_user):
+    assert tenants_seen(["acme", failure, failure], first_user, User(pk=1), "token") == ["acme"] * 2
+
+
+@pytest.mark.parametrize("failure", [None, User.DoesNotExist])
+@pytest.mark.parametrize(("user", "auth"), [(User(pk=2), None), (None, User(pk=2)), (None, {"key": 1})])
+def test_another_users_answer_never_applies(tenants_seen, failure, user, auth):
+    first_user = User(pk=1)
+    assert tenants_seen(["acme", failure, failure], first_user, user or first_user, auth) == [None] * 2
+
+
+def test_a_sign_up_gets_its_tenant_once_that_exists(tenants_seen):
+    assert tenants_seen([None, User.DoesNotExist, "acme"], AnonymousUser(), User(pk=1)) == [None, "acme"]
+
+
+def test_the_function_can_refuse_a_token(tenants_seen):
+    with pytest.raises(PermissionDenied):
+        tenants_seen([None, PermissionDenied], AnonymousUser(), User(pk=1), "token")
+
+
+def test_a_lazy_user_is_loaded_with_the_first_answer(tenants_seen):
+    user = SimpleLazyObject(lambda: User(pk=1) if current_tenant() == "acme" else AnonymousUser())
+    tenants_seen(["acme", "acme"], AnonymousUser(), user)
+    assert user.is_authenticated

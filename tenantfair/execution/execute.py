@@ -87,7 +87,7 @@ def execute(
     - Stored arguments that are not a list and a mapping: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
     - It raises `DoNotRetry`, or an exception that its `retry_on` does not name: `Failed`.
-    - It ends after its time limit: as if it had raised `TaskTimeout`, unless it yields with a new state.
+    - It ends after its time limit: as if it had raised `TaskTimeout`, unless it yields after progress.
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, because a second attempt would end the same.
     - The lease is known to be lost before it begins: `Released`, without a call.
@@ -350,7 +350,10 @@ class _Execution:
             if ended and self.attempt.may_end_late(ended.outcome):
                 raise AttemptEnded(ended.outcome) from error
             if ended and isinstance(ended.outcome, Yielded):
-                error.add_note("It has yielded, but its state is the one that the attempt began with.")
+                error.add_note(
+                    "It has yielded, but its state is the one that the attempt began with. A checkpoint of"
+                    ' that state counts only while TENANTFAIR["YIELD_NEEDS_NEW_STATE"] is False.'
+                )
             raise
 
     def _was_stopped_as_lost(self) -> bool:

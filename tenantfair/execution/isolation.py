@@ -49,7 +49,7 @@ class SharedCaches:
 
 
 def has_running_loop() -> bool:
-    """Return whether this thread is in an event loop, as Playwright leaves it. No query works there."""
+    """Return whether this thread is in an event loop, as Playwright leaves it."""
     try:
         asyncio.get_running_loop()
     except RuntimeError:

@@ -16,7 +16,17 @@ RESULTS = {
         "use_a_temporary_folder_with_setproctitle": "completed",
         "report_the_workers_failures": 0,
     },
-    "0.5.0": {"add_columns_as_lists": True},
+    "0.5.0": {
+        "add_columns_as_lists": True,
+        "keep_the_scope_after_a_cancel": "acme",
+        "enqueue_after_rotating_the_token": "rotating",
+        "keep_a_browser_in_a_thread_local": [1, 1, 1],
+        "keep_the_browser_between_other_tasks": [1, 1, 1],
+        "give_up_on_a_job_that_has_not_begun": {"state": "failed", "stuck": 0},
+        "save_the_same_checkpoint_in_each_attempt": "completed",
+        "answer_after_the_wait_has_failed": ["yes"],
+    },
+    "0.6.0": {"start_a_loop_beside_the_browser": [1, "fetched", "notified"]},
 }
 
 

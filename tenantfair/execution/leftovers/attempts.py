@@ -48,6 +48,9 @@ def end(owner: Owner, outcome: Outcome | None, *, may_block: bool = True) -> Non
             # No retry may run beside the others. If they go on, the attempt is stuck, and its process ends.
             while may_block and not control.is_abandoned and (owner.jobs or processes.any_left(owner)):
                 time.sleep(CHECK_SECONDS)
+                # A job that has not begun by now waits behind others, which may be another tenant's.
+                for job in list(owner.jobs):
+                    job.cancel()
     if owner.is_cut_off:
         # The task has seen its process die, so whatever it has made of that must not be stored.
         threading.Event().wait()

@@ -22,6 +22,7 @@ from tenantfair.monitoring.movement import NEVER, Movement, Movements, read_post
 _CROWD: Final = 50
 # So many queues with a timed pause are judged.
 _PAUSED_QUEUES: Final = 20
+_STANDSTILL_FLAG: Final = " If runs may take that long, raise --max-standstill of tenantfair_health."
 
 
 def worst(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
@@ -116,7 +117,7 @@ def _behind_runs(wait: Wait, movement: Movement, thresholds: Thresholds) -> Prob
     of_still = "No run has started, ended or reported progress for {:.0f} s, while others wait ({})."
     of_unserved = "A tenant that could start a run has had no start for {:.0f} s ({})."
     for age, limit, text, is_warning in (
-        (still, standstill if thresholds.fails_on_standstill else NEVER, of_still, False),
+        (still, standstill if thresholds.fails_on_standstill else NEVER, of_still + _STANDSTILL_FLAG, False),
         (unserved, max(most, _limit(thresholds.max_run_time)), of_unserved, False),
         (still, most if wait.cause == "workers_full" else standstill, of_still, True),
         (unserved, standstill, of_unserved, True),

@@ -5,13 +5,17 @@ runs the task. So no lease waits for a long task, and short tasks run one after 
 
 Python cannot clear what libraries keep in thread-locals. So a thread whose tasks have used any does not run a
 lease of another tenant: it hands the lease and its cache backends to a new thread and ends.
-Each tenantless run counts as a tenant of its own. A thread on which a task has left an event loop running
-serves nobody again.
+Each tenantless run counts as a tenant of its own.
+
+A thread on which a task has left an event loop running can make no query, and serves nobody again. With
+DJANGO_ALLOW_ASYNC_UNSAFE it can, and a new thread would start another Playwright. So it goes on with the
+tasks that leave such a loop. The tenant's others may start a loop themselves, and get a thread for one run.
 """
 
 from __future__ import annotations
 
 import logging
+import os
 import queue
 import threading
 import time
@@ -28,7 +32,7 @@ from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch, has_r
 from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.execution.sessions.turns import Turns
-from tenantfair.runs import Outcome, Retry
+from tenantfair.runs import Failed, Outcome, Retry
 from tenantfair.runs.log_facts import about, run_facts
 from tenantfair.telemetry.failures import report_failure
 from tenantfair.worker.config import WorkerConfig, logger, worker_log
@@ -89,6 +93,8 @@ class Executor:
         # Jobs that wait or run. An abandoned task is still one of them, although the pool has replaced it.
         self._jobs = 0
         self._generation = 0
+        # The paths of the tasks that have left an event loop running.
+        self._leave_loops: set[str] = set()
 
     def expect(self, leases: Sequence[HeldLease]) -> None:
         """Note the leases of a claim before any is launched: one of them can decide where the others run."""
@@ -159,12 +165,40 @@ class Executor:
         slot = slot or _Slot(number)
         job = first or self._next()
         while job is not None:
-            with self._config.naming_database(job.using):
-                is_fit = self._run(job, slot) and not has_running_loop()
+            if has_running_loop() and job.held.lease.task_path not in self._leave_loops:
+                is_fit = self._run_beside(job, slot)
+            else:
+                # Without a thread-local, no later task could find what the loop belongs to.
+                is_fit = self._run_here(job, slot) and not (has_running_loop() and watch.is_clean())
             previous, job = job, self._next()
             if job is not None and not (is_fit and (job.has_tenant_of(previous) or watch.is_clean())):
                 self._hand_over(slot, job)
                 return
+
+    def _run_here(self, job: _Job, slot: _Slot) -> bool:
+        """Run a job, and return whether this thread may run another."""
+        with self._config.naming_database(job.using):
+            outcome = self._run(job, slot)
+        if outcome is None or not has_running_loop():
+            return outcome is not None
+        self._leave_loops.add(job.held.lease.task_path)
+        # The loop's process may have ended with the attempt, or the loop may be why that failed.
+        has_failed = isinstance(outcome, Failed | Retry) or job.held.monitor.control.is_asked
+        return bool(os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE")) and not has_failed
+
+    def _run_beside(self, job: _Job, slot: _Slot) -> bool:
+        """Run a job in a new thread, and wait for it. Return False if the system has none."""
+        name = threading.current_thread().name
+        thread = threading.Thread(target=self._run_here, args=[job, slot], name=name, daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:
+            with self._lock:
+                self._jobs -= 1
+            job.completer.give_back(job.held)
+            return False
+        thread.join()
+        return True
 
     def _hand_over(self, slot: _Slot, job: _Job) -> None:
         """Start a new thread for `slot` and `job`. If the system has none, give the lease back."""
@@ -199,8 +233,8 @@ class Executor:
                     self._call()
                 return job
 
-    def _run(self, job: _Job, slot: _Slot) -> bool:
-        """Give the lease its outcome. Return False if the worker's own code has failed on this thread."""
+    def _run(self, job: _Job, slot: _Slot) -> Outcome | None:
+        """Give the lease its outcome, and return it; None if the worker's own code has failed here."""
         held, started = job.held, time.monotonic()
         outcome: Outcome = Retry(held.lease, _LOST)
         try:
@@ -219,12 +253,12 @@ class Executor:
                 tenant_id=held.lease.tenant_id,
                 level=logging.CRITICAL,
             )
-            return False
+            return None
         finally:
             with self._lock:
                 self._jobs -= 1
             job.completer.conclude(held, outcome, time.monotonic() - started)
-        return True
+        return outcome
 
     def _attempt(self, job: _Job, slot: _Slot) -> Outcome:
         held = job.held

@@ -20,10 +20,13 @@ from django.db import transaction
 from django.test import Client
 from django.urls import path
 
-from tenantfair import claim, policy, runs, task, testing
+from tenantfair import __version__, claim, policy, runs, task, testing
 from tenantfair.admin import RunAdminMixin
 from tenantfair.execution import execute
 from tenantfair.models import Run
+
+if __version__ != "0.4.0":
+    from programs_0_5_0 import *  # noqa: F403
 
 
 @task(unique_key=lambda: "index")

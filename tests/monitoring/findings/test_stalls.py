@@ -237,3 +237,10 @@ class TestAQueueThatPausesItself:
 
         assert why.resumes_at == policy.get_default().queue_pause_ends["llm"]
         assert "Resume" not in why.advice
+
+
+def test_a_probe_that_fails_on_a_standstill_names_the_flag():
+    stop(6, waiting="ab")
+    with pytest.raises(CommandError):
+        call_command("tenantfair_health", "--timeout=1m", "--max-run-time=20m", stdout=(said := StringIO()))
+    assert "--max-standstill" in said.getvalue()

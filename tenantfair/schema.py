@@ -82,7 +82,7 @@ TRIGGERS: Final = {
 _OTHER_COLUMNS: Final = {
     "tenantfair_pending": (
         *("xid", "opens", "scope_key", "delta", "gathers", "due_at", "place", "total"),
-        *("batch_id", "completed", "failed", "cancelled", "cancels", "adds_to", "serial_key"),
+        *("batch_id", "completed", "failed", "cancelled", "cancels", "adds_to", "serial_key", "queue_name"),
     ),
     "tenantfair_absorbed": (
         *("id", "xid", "scope_key", "unique_key", "task_path", "run"),

@@ -44,7 +44,7 @@ def test_one_set_of_queues_has_one_cursor_however_it_is_spelled(domain):
 @pytest.mark.parametrize("kind", ["queued", "ready", "expired"])
 def test_another_queues_backlog_is_passed_once_and_left_for_its_workers(domain, kind):
     getattr(domain, kind)("a", queue_name="imports")
-    assert domain.claim(queues=["mail"]).dispositions == ["empty_page"]
+    assert domain.claim(queues=["mail"]).dispositions == ["empty_page"] * (kind == "expired")
     assert domain.claim(queues=["mail"]).visited == []
     assert domain.claim(queues=["imports"]).scopes == ["a"]
 

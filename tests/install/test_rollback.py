@@ -124,7 +124,7 @@ def test_a_poll_that_waits_for_the_reverse_of_a_migration_succeeds(alias):
         connections[alias].connect()
         return claim.next_claim_in(using=alias)
 
-    for target in ("0020", "0019", "0018", "0016", "0015", "0014", "0013"):
+    for target in ("0023", "0022", "0021", "0020", "0019", "0018", "0016", "0015", "0014", "0013"):
         if target == "0016":
             migrate(alias, "0017")  # drops an index concurrently, for which no poll waits
         with transaction.atomic(alias):

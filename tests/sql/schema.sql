@@ -222,7 +222,8 @@ END NOT NULL,
     cancelled bigint,
     cancels boolean,
     adds_to integer,
-    serial_key text COLLATE "C"
+    serial_key text COLLATE "C",
+    queue_name text
 ) WITH (autovacuum_analyze_threshold=2147483647, autovacuum_vacuum_cost_delay=0, autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
 CREATE INDEX tenantfair_pending_xid ON tenantfair_pending USING btree (xid, scope_key, place);
 CREATE CONSTRAINT TRIGGER tenantfair_pending_fold AFTER INSERT ON tenantfair_pending DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN (new.opens) EXECUTE FUNCTION tenantfair_pending_fold();
@@ -935,6 +936,16 @@ CREATE FUNCTION tenantfair_enlist(p_scope text,
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_enlist_for(p_scope text, p_queues jsonb, p_due_at timestamp with time zone)
+    RETURNS boolean
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+    SET enable_bitmapscan=off
+    SET enable_seqscan=off
+    SET jit=off
+    SET plan_cache_mode=force_generic_plan
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_eras()
     RETURNS bigint[]
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY DEFINER
@@ -1291,6 +1302,13 @@ CREATE FUNCTION tenantfair_needless(p_position bigint, p_scope text)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_needs_tidying(p_position bigint)
+    RETURNS boolean
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER
+    SET enable_bitmapscan=off
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_new_run_id()
     RETURNS uuid
     LANGUAGE plpgsql VOLATILE PARALLEL SAFE SECURITY INVOKER
@@ -1348,6 +1366,12 @@ CREATE FUNCTION tenantfair_next_turn(p_parent text)
     SET enable_seqscan=off
     SET enable_sort=off
     SET jit=off;
+
+
+CREATE FUNCTION tenantfair_nudge_turn(p_position bigint, p_scope text, p_queues jsonb)
+    RETURNS void
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+    SET search_path=<schema>, pg_temp;
 
 
 CREATE FUNCTION tenantfair_nudged(p_after bigint, p_until bigint, p_queues text[], p_eras bigint[])
@@ -1951,6 +1975,11 @@ CREATE FUNCTION tenantfair_walk_sets(p_request tenantfair_request,
         p_call tenantfair_claim_row)
     RETURNS SETOF tenantfair_claim_row
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_with_queue(p_queues jsonb, p_queue text)
+    RETURNS jsonb
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_work(p_scope text,

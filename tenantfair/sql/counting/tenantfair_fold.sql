@@ -9,7 +9,8 @@
 -- transaction's own work; later writes are folded again.
 --
 -- A note's `due_at` says what the write can have brought about. It is -infinity if a slot may be free, the time of the
--- first run if runs were only queued, and infinity if runs without a slot were only taken away.
+-- first run if runs were only queued, and infinity if runs without a slot were only taken away. Only beside
+-- such a time does its `queue_name` count, because a free slot serves any queue.
 CREATE OR REPLACE FUNCTION tenantfair_fold()
     RETURNS void
     LANGUAGE plpgsql
@@ -27,8 +28,11 @@ DECLARE
     v_scopes text[];
     v_deltas bigint[];
     v_due    timestamptz[];
+    v_queues jsonb[];
     v_sums   jsonb;
+    v_places jsonb;
     v_locked text[];
+    v_queue  text;
     v_width  integer;
     v_open   text[];
     v_done   text[];
@@ -36,9 +40,10 @@ DECLARE
     v_taken  tenantfair_pending;
     v_batch_notes  tenantfair_pending[];
     v_key_notes    tenantfair_pending[];
-    v_must_lock    text[];
+    v_must_lock    boolean[];
     v_count  integer := 0;
-    v_passed integer;
+    v_passed text[];
+    v_place  integer;
     v_now    timestamptz;
     v_marker text;
 BEGIN
@@ -70,15 +75,21 @@ BEGIN
         IF v_taken.scope_key IS DISTINCT FROM v_scopes[v_count] THEN
             v_count := v_count + 1;
             v_scopes[v_count] := v_taken.scope_key;
+            v_queues[v_count] := NULL;
+            v_must_lock[v_count] := false;
         END IF;
         v_deltas[v_count] := coalesce(v_deltas[v_count], 0) + v_taken.delta;
         v_due[v_count] := least(v_due[v_count], v_taken.due_at);
+        IF v_taken.due_at < 'infinity' THEN
+            v_queue := CASE WHEN isfinite(v_taken.due_at) THEN v_taken.queue_name END;
+            v_queues[v_count] := tenantfair_with_queue(v_queues[v_count], v_queue);
+        END IF;
         IF v_taken.batch_id IS NOT NULL THEN
             v_batch_notes := pg_catalog.array_append(v_batch_notes, v_taken);
-            v_must_lock[v_count] := v_taken.scope_key;
+            v_must_lock[v_count] := true;
         ELSIF v_taken.serial_key IS NOT NULL THEN
             v_key_notes := pg_catalog.array_append(v_key_notes, v_taken);
-            v_must_lock[v_count] := v_taken.scope_key;
+            v_must_lock[v_count] := true;
         END IF;
     END LOOP;
     IF v_count = 0 THEN
@@ -106,9 +117,9 @@ BEGIN
         -- A count that stays is locked only for a batch, a serial key, or a tenant that may have just joined its group. A
         -- tenant's last finish nudges only a group that it can see, so that commit and this one must not overlap.
         v_locked := ARRAY (
-            SELECT note.scope_key FROM unnest(v_scopes, v_deltas) AS note (scope_key, delta)
+            SELECT note.scope_key FROM unnest(v_scopes, v_deltas, v_must_lock) AS note (scope_key, delta, must_lock)
             WHERE note.delta <> 0::bigint
-                OR note.scope_key = ANY (v_must_lock)
+                OR note.must_lock
                 OR (SELECT group_key FROM tenantfair_partition WHERE scope_key = note.scope_key) IS NOT NULL
         );
     END IF;
@@ -118,7 +129,8 @@ BEGIN
     -- So such a fold takes one count at a time. Finishes take all at once.
     v_width := CASE WHEN 0::bigint < ANY (v_deltas) THEN 1 ELSE v_count END;
     FOR v_first IN 1..pg_catalog.cardinality(v_locked) BY v_width LOOP
-        v_open := v_locked[v_first:v_first + v_width - 1];
+        -- Not a slice, which copies the whole array.
+        v_open := CASE WHEN v_width = 1 THEN ARRAY[v_locked[v_first]] ELSE v_locked END;
         FOR v_try IN 1..2 LOOP
             -- The index returns the rows, and so locks them, in the order of their scopes.
             -- step: count
@@ -143,8 +155,11 @@ BEGIN
     v_now := clock_timestamp();
 
     IF v_key_notes IS NOT NULL THEN
-        FOR v_passed IN SELECT pg_catalog.array_position(v_scopes, scope) FROM tenantfair_pass_keys(v_key_notes) AS scope LOOP
-            v_due[v_passed] := least(v_due[v_passed], v_now);
+        v_places := jsonb_object(v_scopes, ARRAY (SELECT generate_series(1, v_count)::text));
+        FOR v_passed IN SELECT lane::text[] FROM tenantfair_pass_keys(v_key_notes) AS lane LOOP
+            v_place := v_places ->> v_passed[1];
+            v_due[v_place] := least(v_due[v_place], v_now);
+            v_queues[v_place] := tenantfair_with_queue(v_queues[v_place], v_passed[2]);
         END LOOP;
     END IF;
 
@@ -161,7 +176,7 @@ BEGIN
                     OR part.group_key IS NULL AND ring.unfinished_count > note.delta
                         AND EXISTS (SELECT FROM tenantfair_limited_alarms(ring.ring_position))
                 ) AS is_held
-            FROM unnest(v_scopes, v_deltas, v_due) AS note (scope_key, delta, due_at)
+            FROM unnest(v_scopes, v_deltas, v_due, v_queues) AS note (scope_key, delta, due_at, queues)
             CROSS JOIN LATERAL (SELECT group_key, paused FROM tenantfair_partition WHERE scope_key = note.scope_key LIMIT 1) AS part
             CROSS JOIN LATERAL (
                 SELECT ring_position, unfinished_count FROM tenantfair_schedule WHERE scope_key = note.scope_key LIMIT 1
@@ -169,8 +184,12 @@ BEGIN
             WHERE note.due_at < 'infinity' AND (ring.unfinished_count > 0 OR part.group_key IS NOT NULL)
         ),
         nudged AS (
-            INSERT INTO tenantfair_nudge (ring_position, scope_key)
-            SELECT ring_position, scope_key FROM note WHERE group_key IS NULL AND due_at <= v_now AND NOT is_held
+            INSERT INTO tenantfair_nudge (ring_position, scope_key, queue_name)
+            SELECT ring_position, scope_key, jsonb_array_elements_text(CASE
+                WHEN queues ? ''::text OR unfinished_count > delta AND tenantfair_needs_tidying(ring_position) THEN '[""]'
+                ELSE queues
+            END)
+            FROM note WHERE group_key IS NULL AND due_at <= v_now AND NOT is_held
         )
         SELECT * FROM note WHERE NOT (group_key IS NULL AND due_at <= v_now AND NOT is_held)
     LOOP
@@ -189,7 +208,7 @@ BEGIN
                 -- The member has nothing left, but a slot of its group may be free now.
                 v_note.scope_key := v_note.group_key;
             ELSE
-                PERFORM tenantfair_enlist(v_note.scope_key, CASE WHEN v_note.due_at > v_now THEN v_note.due_at END);
+                PERFORM tenantfair_enlist_for(v_note.scope_key, v_note.queues, CASE WHEN v_note.due_at > v_now THEN v_note.due_at END);
             END IF;
         END IF;
 
@@ -202,7 +221,7 @@ BEGIN
             INSERT INTO tenantfair_alarm (ring_position, scope_key, due_at, is_limited, recheck_since)
             VALUES (v_note.ring_position, v_note.scope_key, 'epoch', true, v_now);
         ELSE
-            INSERT INTO tenantfair_nudge (ring_position, scope_key) VALUES (v_note.ring_position, v_note.scope_key);
+            PERFORM tenantfair_nudge_turn(v_note.ring_position, v_note.scope_key, v_note.queues);
         END IF;
     END LOOP;
 

@@ -14,8 +14,8 @@ BEGIN
     IF NEW.delta = 0 AND NEW.batch_id IS NULL THEN
         PERFORM tenantfair_fold();
     ELSE
-        INSERT INTO tenantfair_pending (xid, opens, scope_key, delta, due_at)
-        VALUES (NEW.xid, true, NEW.scope_key, 0, NEW.due_at);
+        INSERT INTO tenantfair_pending (xid, opens, scope_key, delta, due_at, queue_name)
+        VALUES (NEW.xid, true, NEW.scope_key, 0, NEW.due_at, NEW.queue_name);
     END IF;
     RETURN NULL;
 END

@@ -9,8 +9,8 @@
 -- anybody can create a trigger on a table of their own. What has parameters of any type is called by its schema, as in
 -- tenantfair_fold.
 
--- Notes, once per statement, scope, batch and serial key, how many unfinished runs were inserted and when the first is
--- due, and checks the tenant ids.
+-- Notes, once per statement, scope, batch, serial key and queue, how many unfinished runs were inserted and when the
+-- first is due, and checks the tenant ids.
 CREATE OR REPLACE FUNCTION tenantfair_run_inserted()
     RETURNS trigger
     LANGUAGE plpgsql
@@ -27,8 +27,8 @@ BEGIN
     END IF;
     -- A single enqueue has nothing to add up, and starting the aggregates below takes longer than noting it.
     IF NOT EXISTS (SELECT FROM new_runs OFFSET 1) THEN
-        INSERT INTO tenantfair_pending (scope_key, delta, due_at)
-        SELECT scope_key, 1, coalesce(wake_at, '-infinity') FROM new_runs
+        INSERT INTO tenantfair_pending (scope_key, delta, due_at, queue_name)
+        SELECT scope_key, 1, coalesce(wake_at, '-infinity'), queue_name FROM new_runs
         WHERE finished_at IS NULL AND batch_stage IS NULL AND serial_key IS NULL
             AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''));
         IF FOUND THEN
@@ -42,12 +42,13 @@ BEGIN
             min(coalesce(wake_at, CASE WHEN serial_key IS NULL THEN '-infinity' ELSE 'infinity' END::timestamptz))
                 FILTER (WHERE finished_at IS NULL) AS due_at,
             CASE WHEN batch_stage IS NOT NULL THEN batch_id END AS member_of,
-            serial_key
+            serial_key,
+            queue_name
         FROM new_runs
-        GROUP BY scope_key, member_of, serial_key
+        GROUP BY scope_key, member_of, serial_key, queue_name
     ),
     noted AS (
-        INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id, serial_key)
+        INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id, serial_key, queue_name)
         SELECT * FROM inserted WHERE unfinished > 0::bigint AND tenantfair_tenant_is_well_formed(nullif(scope_key, ''))
     )
     SELECT bool_or(NOT tenantfair_tenant_is_well_formed(nullif(scope_key, ''))), bool_or(serial_key IS NOT NULL)

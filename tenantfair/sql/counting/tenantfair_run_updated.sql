@@ -5,7 +5,7 @@
 -- domain, which a rollback to a savepoint takes back together with the rows: the kind and the scope of the last note, as
 -- in `-:acme`, and what came of that kind since. That is noted when another comes or the statement ends; where a host's
 -- trigger finishes runs in a statement that does not name finished_at, the fold finds it. A member of a batch
--- gets a note of its own.
+-- gets a note of its own, and so does a revived run, whose note names its queue.
 CREATE OR REPLACE FUNCTION tenantfair_run_updated()
     RETURNS trigger
     LANGUAGE plpgsql
@@ -46,13 +46,16 @@ BEGIN
             IF v_delta = 0 AND (NEW.finished_at IS NULL OR NEW.status = OLD.status) THEN
                 RETURN NULL;
             END IF;
-            INSERT INTO tenantfair_pending (scope_key, delta, due_at, batch_id, completed, failed, cancelled)
+            INSERT INTO tenantfair_pending (scope_key, delta, due_at, queue_name, batch_id, completed, failed, cancelled)
             VALUES (
-                NEW.scope_key, v_delta, v_due, NEW.batch_id,
+                NEW.scope_key, v_delta, v_due, NEW.queue_name, NEW.batch_id,
                 (NEW.status = 'completed')::integer - (OLD.status = 'completed')::integer,
                 (NEW.status = 'failed')::integer - (OLD.status = 'failed')::integer,
                 (NEW.status = 'cancelled')::integer - (OLD.status = 'cancelled')::integer
             );
+            RETURN NULL;
+        ELSIF v_kind = '+:' THEN
+            INSERT INTO tenantfair_pending (scope_key, delta, due_at, queue_name) VALUES (NEW.scope_key, 1, v_due, NEW.queue_name);
             RETURN NULL;
         END IF;
         IF v_kind || NEW.scope_key = v_noted THEN

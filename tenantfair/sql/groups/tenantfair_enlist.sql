@@ -4,8 +4,7 @@
 -- and one with admitted runs has a row that says so. The group's limits are applied when the roster is read.
 -- A write that nudges a member also enlists it, and a claim refreshes the members that it has looked at.
 
--- Puts a member in line for every queue, or sets a timer if all its new work is due later. It does nothing for other
--- tenants.
+-- Does what tenantfair_enlist_for does, for all queues.
 CREATE OR REPLACE FUNCTION tenantfair_enlist(p_scope text, p_due_at timestamptz DEFAULT NULL)
     RETURNS boolean
     LANGUAGE plpgsql
@@ -15,6 +14,22 @@ CREATE OR REPLACE FUNCTION tenantfair_enlist(p_scope text, p_due_at timestamptz 
     SET enable_bitmapscan = off
     SET jit = off
 AS $tenantfair_enlist$
+BEGIN
+    RETURN tenantfair_enlist_for(p_scope, '[""]'::jsonb, p_due_at);
+END
+$tenantfair_enlist$;
+
+-- Puts a member in line for the queues of tenantfair_with_queue, or sets a timer if all its new work is due later. It
+-- does nothing for other tenants.
+CREATE OR REPLACE FUNCTION tenantfair_enlist_for(p_scope text, p_queues jsonb, p_due_at timestamptz)
+    RETURNS boolean
+    LANGUAGE plpgsql
+    SET search_path FROM CURRENT
+    SET plan_cache_mode = force_generic_plan
+    SET enable_seqscan = off
+    SET enable_bitmapscan = off
+    SET jit = off
+AS $tenantfair_enlist_for$
 DECLARE
     c_member CONSTANT tenantfair_partition := (SELECT part FROM tenantfair_partition AS part WHERE part.scope_key = p_scope);
     v_holds  boolean;
@@ -26,7 +41,8 @@ BEGIN
     v_holds := tenantfair_holds_slots(p_scope);
     IF p_due_at IS NULL THEN
         INSERT INTO tenantfair_roster (group_key, scope_key, is_queued, queue_name, line, queue_sets, is_for_rest, turn)
-        SELECT c_member.group_key, p_scope, NOT v_holds, '', place.* FROM tenantfair_places(c_member) AS place;
+        SELECT c_member.group_key, p_scope, NOT v_holds, jsonb_array_elements_text(p_queues), place.*
+        FROM tenantfair_places(c_member) AS place;
     ELSE
         INSERT INTO tenantfair_roster (group_key, scope_key, is_queued, due_at, ready_at)
         VALUES (c_member.group_key, p_scope, NOT v_holds, p_due_at, p_due_at);
@@ -40,7 +56,7 @@ BEGIN
     END IF;
     RETURN true;
 END
-$tenantfair_enlist$;
+$tenantfair_enlist_for$;
 
 -- Whether a tenant has runs that count against a cap or a share.
 CREATE OR REPLACE FUNCTION tenantfair_holds_slots(p_scope text)

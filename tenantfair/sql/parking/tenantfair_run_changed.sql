@@ -14,6 +14,8 @@ CREATE OR REPLACE FUNCTION tenantfair_run_changed()
     SET search_path FROM CURRENT
     SET enable_seqscan = off
 AS $tenantfair_run_changed$
+DECLARE
+    v_queues jsonb := '[""]';
 BEGIN
     IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
@@ -22,13 +24,16 @@ BEGIN
         -- The fold sees a revived run, and nudges a tenant once for all the keys that it passes on.
         RETURN NULL;
     END IF;
-    INSERT INTO tenantfair_nudge (ring_position, scope_key)
-    SELECT turn.ring_position, NEW.scope_key FROM tenantfair_turn_of(NEW.scope_key) AS turn;
+    IF NEW.wake_at IS NOT NULL AND coalesce(OLD.tenant_admitted_at, OLD.claimed_at) IS NULL THEN
+        -- The run had no slot, and so has freed none.
+        v_queues := tenantfair_with_queue(NULL::jsonb, NEW.queue_name);
+    END IF;
+    PERFORM tenantfair_nudge_turn(turn.ring_position, NEW.scope_key, v_queues) FROM tenantfair_turn_of(NEW.scope_key) AS turn;
     IF NOT FOUND THEN
         -- This transaction enqueued the tenant's first run, and its fold will create the position.
         INSERT INTO tenantfair_pending (scope_key, delta) VALUES (NEW.scope_key, 0);
     END IF;
-    PERFORM tenantfair_enlist(NEW.scope_key);
+    PERFORM tenantfair_enlist_for(NEW.scope_key, v_queues, NULL::timestamptz);
     RETURN NULL;
 END
 $tenantfair_run_changed$;

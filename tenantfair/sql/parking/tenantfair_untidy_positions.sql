@@ -8,7 +8,7 @@ AS $tenantfair_untidy_positions$
 BEGIN
     RETURN ARRAY (
         SELECT ring.ring_position
-        -- Writes nudge every queue, so theirs are the nudges that an empty set of queues sees.
+        -- Both have a nudge for all queues (tenantfair_nudge_turn), which is what an empty set of queues sees.
         FROM tenantfair_ring(0, tenantfair_lap_end(), '{}') AS ring
         CROSS JOIN LATERAL (
             SELECT ARRAY (

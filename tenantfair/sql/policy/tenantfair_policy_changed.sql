@@ -6,6 +6,9 @@ CREATE OR REPLACE FUNCTION tenantfair_policy_changed()
     SECURITY DEFINER
     SET search_path FROM CURRENT
 AS $tenantfair_policy_changed$
+DECLARE
+    v_queue  text;
+    v_queues jsonb;
 BEGIN
     IF TG_RELID <> 'tenantfair_policy'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_policy alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
@@ -27,12 +30,21 @@ BEGIN
         CROSS JOIN tenantfair_turn_of(ring.scope_key) AS turn
         WHERE ring.in_ring;
         PERFORM tenantfair_enlist(ring.scope_key) FROM tenantfair_schedule AS ring WHERE ring.in_ring;
-    ELSIF (NEW.max_active, NEW.rate_micros, NEW.burst, NEW.paused_queues, NEW.queue_caps)
-        IS DISTINCT FROM (OLD.max_active, OLD.rate_micros, OLD.burst, OLD.paused_queues, OLD.queue_caps)
+    ELSIF (NEW.max_active, NEW.rate_micros, NEW.burst, NEW.queue_caps)
+        IS DISTINCT FROM (OLD.max_active, OLD.rate_micros, OLD.burst, OLD.queue_caps)
+        OR jsonb_typeof(OLD.paused_queues) <> 'array'
     THEN
-        INSERT INTO tenantfair_nudge (ring_position, scope_key)
-        SELECT ring_position, scope_key FROM tenantfair_alarm WHERE is_limited;
-        PERFORM tenantfair_enlist(scope_key) FROM tenantfair_roster WHERE reason IS NOT NULL GROUP BY scope_key;
+        v_queues := '[""]';
+    ELSE
+        FOR v_queue IN SELECT name FROM jsonb_array_elements_text(OLD.paused_queues) AS name WHERE NOT NEW.paused_queues ? name LOOP
+            v_queues := tenantfair_with_queue(v_queues, v_queue);
+        END LOOP;
+    END IF;
+    IF v_queues IS NOT NULL THEN
+        INSERT INTO tenantfair_nudge (ring_position, scope_key, queue_name)
+        SELECT ring_position, scope_key, jsonb_array_elements_text(v_queues) FROM tenantfair_alarm WHERE is_limited;
+        PERFORM tenantfair_enlist_for(scope_key, v_queues, NULL::timestamptz)
+        FROM tenantfair_roster WHERE reason IS NOT NULL GROUP BY scope_key;
     END IF;
     RETURN NULL;
 END

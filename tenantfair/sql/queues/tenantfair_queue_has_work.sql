@@ -1,4 +1,4 @@
--- Whether a tenant may be waiting for a turn in p_queue. A write's nudge and an alarm name no queue, so this first
+-- Whether a tenant may be waiting for a turn in p_queue. A finish's nudge and an alarm name no queue, so this first
 -- parks their tenants, which replaces them by nudges that do. The caller holds the policy row, and must update it.
 CREATE OR REPLACE FUNCTION tenantfair_queue_has_work(p_queue text, p_policy tenantfair_policy, p_request tenantfair_request)
     RETURNS boolean

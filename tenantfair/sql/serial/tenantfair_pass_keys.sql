@@ -1,5 +1,6 @@
 -- Gives each noted key that has no holder to its oldest run. The fold calls it with the tenants' counts locked, so of
--- two commits about one key the later sees the earlier. Returns the tenant of each run that it makes due.
+-- two commits about one key the later sees the earlier. Returns the tenant and the queue of each run that it makes due,
+-- as the text of an array, because earlier releases check the type of the result.
 CREATE OR REPLACE FUNCTION tenantfair_pass_keys(p_notes tenantfair_pending[])
     RETURNS SETOF text
     LANGUAGE plpgsql
@@ -11,6 +12,7 @@ DECLARE
     v_left  integer := 1000;
     v_scope text;
     v_key   text;
+    v_queue text;
     v_first bigint;
     v_holds boolean;
     v_is_moving   boolean;
@@ -61,11 +63,12 @@ BEGIN
         WHERE id = (SELECT id FROM tenantfair_run WHERE id = v_first FOR NO KEY UPDATE SKIP LOCKED)
             AND NOT EXISTS (
                 SELECT FROM tenantfair_handover WHERE scope_key = v_scope AND serial_key = v_key AND not_before > c_now
-            );
+            )
+        RETURNING queue_name INTO v_queue;
         IF NOT FOUND THEN
             INSERT INTO tenantfair_handover (scope_key, serial_key) VALUES (v_scope, v_key);
         ELSE
-            RETURN NEXT v_scope;
+            RETURN NEXT ARRAY[v_scope, v_queue]::text;
         END IF;
     END LOOP;
 END

@@ -12,7 +12,7 @@ from django.db import connection
 from tenantfair import claim, policy, runs
 from tenantfair.claim.records import Call, Lease
 from tenantfair.exceptions import ClaimUnavailable, TenantFairError
-from tenantfair.models import Partition
+from tenantfair.models import Partition, Run
 from tests.long.interleavings.actors import stop_here
 from tests.long.interleavings.gates import CLAIM, FOLD
 from tests.long.interleavings.look import run_name
@@ -200,6 +200,23 @@ def enqueues_many(*names: str, scopes: str, due: datetime = LONG_AGO) -> Operati
         return Told("enqueued")
 
     return Operation(f"enqueue many {scopes}", work)
+
+
+def enqueues_in_queues(scope: str, **queues: str) -> Operation:
+    """Insert each named run into its queue, in one transaction."""
+
+    def work() -> Told:
+        for name, queue in queues.items():
+            Run.objects.create(
+                run_id=run_id(name),
+                tenant_id=scope,
+                task_path=add.module_path,
+                wake_at=LONG_AGO,
+                queue_name=queue,
+            )
+        return Told("enqueued")
+
+    return Operation(f"enqueue {scope}", work)
 
 
 def prunes() -> Operation:

@@ -206,6 +206,7 @@ class History:
                 ("wait", claimed, _UNADMITTED | {"status": "waiting"}),
                 ("heartbeat", claimed, {"claimed_at": self.now}),
                 ("cancel", "finished_at IS NULL", completed | {"status": "cancelled"}),
+                ("change the queue of", "wake_at IS NOT NULL", {"queue_name": self.pick("queues", *QUEUES)}),
                 ("delete", "tenant_admitted_at IS NOT NULL", None),
             )
         )

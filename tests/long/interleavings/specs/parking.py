@@ -19,6 +19,7 @@ from tests.long.interleavings.operations import (
     configures,
     edits,
     enqueues,
+    enqueues_in_queues,
     puts_default,
     puts_override,
     settles,
@@ -78,6 +79,15 @@ CASES = [
         State(runs(r1="a queued mail"), cap=2),
         enqueues("r9", scopes="a"),
         claims(2, queues=["mail"]),
+    ),
+    *(
+        writes(
+            f"two queues{name}",
+            State(runs(r1="a queued mail"), cap=3, options=options),
+            enqueues_in_queues("a", r8="default", r9="mail"),
+            claims(2, queues=["mail"]),
+        )
+        for name, options in (("", {}), (" of a member", {"a": {"group_key": "'a'"}}))
     ),
     *(writes(kind, AT_CAP, settles(kind, "r1", row=False)) for kind in OUTCOMES),
     writes("cancel", AT_CAP, cancels("r1")),

@@ -32,7 +32,7 @@ MUTANTS = (
     Mutant(
         "batch-lock-order",
         "A batch's row is locked after its tenant's count, even one that does not change.",
-        SqlFunction("tenantfair_fold", "OR note.scope_key = ANY (v_must_lock)", ""),
+        SqlFunction("tenantfair_fold", "OR note.must_lock", ""),
         f"{COMMITS}test_a_cancel_that_cannot_mark_the_batch_cancels_no_member",
     ),
     Mutant(

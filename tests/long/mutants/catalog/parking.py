@@ -30,6 +30,24 @@ MUTANTS = (
         "claim/test_parking.py::test_a_write_between_the_visit_and_its_parking_is_allowed_for",
     ),
     Mutant(
+        "nudge-each-queue",
+        "A transaction nudges each queue in which it has queued a run.",
+        SqlFunction("tenantfair_with_queue", "OR p_queues ? p_queue", "OR p_queues IS NOT NULL"),
+        "claim/test_wide_floods.py::test_a_future_run_beside_a_due_one_wakes_its_own_queue",
+    ),
+    Mutant(
+        "nudge-free-slot",
+        "A write that frees a slot nudges all queues.",
+        SqlFunction("tenantfair_fold", "WHEN isfinite(v_taken.due_at)", "WHEN true"),
+        "claim/test_wide_floods.py::test_the_finish_of_a_batchs_member_wakes_every_queue",
+    ),
+    Mutant(
+        "nudge-own-queue",
+        "An enqueue nudges no other queue.",
+        SqlFunction("tenantfair_fold", "WHEN isfinite(v_taken.due_at)", "WHEN false"),
+        "claim/test_wide_floods.py::test_another_queues_claim_visits_none_of_the_tenants[enqueue_many]",
+    ),
+    Mutant(
         "park-unread-runs",
         "Parking assumes that admitted runs which it did not read can start.",
         SqlFunction(
@@ -70,8 +88,8 @@ MUTANTS = (
         "Releasing or rescheduling a run nudges its tenant.",
         SqlFunction(
             "tenantfair_run_changed",
-            "INSERT INTO tenantfair_nudge",
-            "RETURN NULL; INSERT INTO tenantfair_nudge",
+            "PERFORM tenantfair_nudge_turn",
+            "RETURN NULL; PERFORM tenantfair_nudge_turn",
         ),
         "claim/test_parking.py::test_a_write_that_makes_room_wakes_the_tenant[release]",
     ),

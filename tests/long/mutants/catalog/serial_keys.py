@@ -36,7 +36,7 @@ MUTANTS = (
         "The count orders the commits about a key.",
         SqlFunction(
             "tenantfair_fold",
-            "(v_key_notes, v_taken); v_must_lock[v_count] := v_taken.scope_key;",
+            "(v_key_notes, v_taken); v_must_lock[v_count] := true;",
             "(v_key_notes, v_taken);",
         ),
         f"{KEYS}test_a_commit_that_leaves_the_count_as_it_is_still_locks_it",

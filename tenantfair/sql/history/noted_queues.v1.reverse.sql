@@ -1,0 +1,1 @@
+ALTER TABLE tenantfair_pending DROP COLUMN queue_name;

@@ -66,7 +66,7 @@ else:
     EMAIL_BACKEND = MAIL_BACKEND
 
 # All that tenantfair needs: its backend, and DEFAULTS. The rest is optional.
-TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}
+TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend", "QUEUES": ["default", "slow"]}}
 TENANTFAIR = {
     "DEFAULTS": "0.6",
     # The demo varies these two.

@@ -73,7 +73,8 @@ def _serve(server_url: str, port: int, noisy: int, flood: int) -> None:
         debug = {**environment, "DEBUG": "1"}
         address = f"{HOST}:{port}"
         with (
-            child("tenantfair_worker", *WORKER_OPTIONS, environment=environment) as worker,
+            child("tenantfair_worker", "--queue=default", *WORKER_OPTIONS, environment=environment) as worker,
+            child("tenantfair_worker", "--queue=slow", "--concurrency=2", environment=environment) as slow,
             child("traffic", environment=environment) as traffic,
             child("runserver", "--noreload", address, environment=debug, quiet=False) as web,
         ):
@@ -86,7 +87,7 @@ def _serve(server_url: str, port: int, noisy: int, flood: int) -> None:
                 flush=True,
             )
             while True:
-                pause(0.5, web, worker, traffic)
+                pause(0.5, web, worker, slow, traffic)
 
 
 def _free(port: int) -> int:

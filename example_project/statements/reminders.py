@@ -17,7 +17,7 @@ def customers_to_remind() -> Iterable[str]:
     return _refused_since_yesterday().values_list("customer__slug", flat=True)
 
 
-@task
+@task(queue_name="slow")
 def remind() -> None:
     """Mail one customer the list of its refused statements."""
     customer = Customer.objects.get(slug=current_tenant())

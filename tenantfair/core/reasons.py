@@ -136,7 +136,8 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
     # The sentences of these three depend on what the workers report, so `runs.explanation` has them.
     "no_worker": Wording(label=_("no worker"), advice={None: _("Start a worker that serves this queue.")}),
     "workers_full": Wording(
-        label=_("workers full"), advice={None: _("Add workers or threads, or wait for a run to end.")}
+        label=_("workers full"),
+        advice={None: _("Add workers or threads, or give slow work a separate queue with its own worker.")},
     ),
     "awaiting_turn": Wording(label=_("awaiting its turn")),
     "behind_key": Wording(

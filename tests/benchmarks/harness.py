@@ -153,13 +153,13 @@ class WorkloadEnvironment:
         """Return a client that runs the last release, with that release's migrations."""
         return self._client(sys.executable, "ours", self._released(), BENCH_SETTINGS=json.dumps(settings))
 
-    def quick_start(self, *, released=False, **more):
+    def quick_start(self, *, released=False, adapter="ours", **more):
         """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair."""
         variables = {
             "BENCH_SETTINGS": json.dumps(README_SETTINGS | more),
             "BENCH_DEFAULTS": "1",
         }
-        return self._client(sys.executable, "ours", self._released() if released else ROOT, **variables)
+        return self._client(sys.executable, adapter, self._released() if released else ROOT, **variables)
 
     def _released(self):
         folder = self.folder / "release"

@@ -8,7 +8,7 @@ from statistics import median
 from typing import NamedTuple
 
 from tenantfair.conf import MAX_CAP
-from tests.benchmarks import ageing, computing, fairness, workers
+from tests.benchmarks import ageing, computing, fairness, wide, workers
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 
@@ -159,6 +159,7 @@ WORKLOADS = {
     "same-task": lambda bench: fairness.same_task(bench, start_redis(bench)),
     "prefork": lambda bench: computing.beside_prefork(bench, start_redis(bench)),
     "fairness": lambda bench: fairness.compare(bench, start_redis(bench)),
+    "wide-peers": wide.beside_procrastinate,
     "queries": queries,
     "ageing": ageing.beside_procrastinate,
     "locks": locks,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.benchmarks import chart, computing, fairness, harness, workers, workloads
+from tests.benchmarks import chart, computing, fairness, harness, wide, workers, workloads
 from tests.benchmarks.__main__ import main
 from tests.benchmarks.report import Row, ratio
 from tests.support.releases import LAST_RELEASE
@@ -107,6 +107,12 @@ def test_quiet_runs_are_measured_beside_floods_and_on_an_idle_worker():
 def test_a_quiet_task_is_measured_beside_a_flood_that_computes():
     with harness.start(0.05) as bench:
         assert min(computing.measure(bench, bench.quick_start, (4, "--drain-timeout=0"), 1)) > 0
+
+
+def test_mails_are_measured_beside_a_wide_flood():
+    with harness.start(0.15) as bench:
+        idle, waits, call = wide.measure(bench, wide.TWO_COMMANDS, 50)
+    assert (len(idle), len(waits), min(*idle, *waits, call) > 0) == (2, 2, True)
 
 
 def test_the_chart_draws_bars_to_scale():

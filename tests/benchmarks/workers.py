@@ -221,10 +221,10 @@ def running_worker(bench, client, *arguments):
         yield worker, log
 
 
-def wait_until_ready(client, worker, log, enqueue):
+def wait_until_ready(client, worker, log, enqueue, *commands):
     """Wait until all of a new worker is up, and has run a task of `enqueue`. Leave the log empty."""
     deadline = time.monotonic() + _PATIENCE_SECONDS
-    while not client.is_whole():
+    while not client.is_whole(*commands):
         if time.monotonic() > deadline:
             raise worker.failure("did not start its reserve")
         time.sleep(0.1)

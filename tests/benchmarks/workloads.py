@@ -14,6 +14,7 @@ from tests.benchmarks.figures import figures
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.rivals import start_redis
+from tests.benchmarks.wide import ways, wide
 from tests.support.releases import LAST_RELEASE
 
 CALLS = 20
@@ -391,6 +392,6 @@ def isolation(bench):
 
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, busy, depth, options, priority, clients, snapshot)
-_WRITES = (writes, ends, request, cancel, batch, keys)
+_WRITES = (writes, ends, request, cancel, batch, keys, wide, ways)
 _WORKERS = (worker, computing, reserve, fleet, connections, limits, memory, crash, pool, idle, isolation)
 WORKLOADS = {each.__name__: each for each in (noise, figures, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}

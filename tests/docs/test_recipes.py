@@ -5,6 +5,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from datetime import timedelta
 from unittest.mock import Mock, patch
 
 import pytest
@@ -199,3 +200,14 @@ def test_the_settings_of_the_checklist_answer_the_deployment_checks():
     assert len(warnings()) == 2
     with files_of("running/postgresql.md", "Prune finished runs"), files_of("running/checklist.md"):
         assert not warnings()
+
+
+def test_spread_reports_keep_their_offsets_and_a_second_attempt_adds_none():
+    with files_of("sharing/slow-work.md"):
+        schedule = sys.modules["shop.mornings"].schedule_reports
+        for day in (LONG_AGO, LONG_AGO + timedelta(days=1)):
+            context = make_context(schedule, tick=day)
+            schedule.call(context), schedule.call(context)
+    offsets = [(run.wake_at - LONG_AGO).seconds for run in Run.objects.order_by("pk")]
+    assert offsets[:2] == offsets[2:]
+    assert (len(set(offsets)), max(offsets) < 3600) == (2, True)

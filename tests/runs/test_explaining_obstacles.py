@@ -137,3 +137,10 @@ def test_a_tenants_page_gives_the_error_only_to_staff_who_may_view_runs(permissi
     page = page_of(person("view_partition", *permissions).get(partition_url("acme")))
 
     assert ("OSError" in page.text) == bool(permissions)
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_wait_for_full_workers_names_a_separate_queue():
+    report_worker(busy=4)
+    add_runs("acme")
+    assert "a separate queue" in runs.explain_tenant("acme").advice

@@ -115,7 +115,7 @@ def setup_django(app=None, backend=None, **more):
     database = {"NAME": url["dbname"], "USER": url["user"], "HOST": url["host"]}
     database |= KEPT_CONNECTIONS if "BENCH_DEFAULTS" in os.environ else {"CONN_MAX_AGE": None}
     if backend:
-        more["TASKS"] = {"default": {"BACKEND": backend}}
+        more["TASKS"] = {"default": {"BACKEND": backend, "QUEUES": ["default", "slow"]}}
     backport = "django_tasks" if django.VERSION < (6,) else None
     chosen = dict(
         DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", **database}},

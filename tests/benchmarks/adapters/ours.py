@@ -460,9 +460,9 @@ def enqueue_segfault():
     runs.enqueue(segfault, tenant_id="bad")
 
 
-def is_whole():
-    """With the README's settings, that is when the reserve has reported."""
-    return WorkerStatus.objects.claiming().filter(reserve__gt=1).exists()
+def is_whole(commands=1):
+    """With the README's settings, that is when each command's reserve has reported."""
+    return WorkerStatus.objects.claiming().filter(reserve__gt=1).count() >= commands
 
 
 def is_drained():

@@ -60,6 +60,14 @@ def enqueue_same(tenant):
     napping.configure(lock=REMEDY and tenant).defer(seconds=1, enqueued_at=time.time())
 
 
+def enqueue_reports(tenants):
+    napping.configure(priority=-10).batch_defer(*[{"seconds": 0.5}] * tenants)
+
+
+def enqueue_mail(tenant):
+    noop.configure(priority=10).defer(enqueued_at=time.time())
+
+
 @cache
 def _session():
     session = psycopg.connect(URL, autocommit=True)

@@ -100,13 +100,27 @@ class _RequestTenant:
             raise
         except Exception as error:  # the view may have deleted the token, or not yet created the account
             first = self._first_answer(user, auth)
-            if first is None and auth is not None and _is_refusal(error):
+            if _is_refusal(error) and self._is_about_the_new_user(first):
                 raise
             return first  # it is not kept, because the next call may succeed
         # A view that signs its user out may still enqueue for that account.
         tenant_id = _valid(found) or (self._first_answer(user, auth) if is_signed_in else earlier)
         self._last = user, auth, tenant_id
         return tenant_id
+
+    def _is_about_the_new_user(self, first: str | None) -> bool:
+        """Return whether a refusal is not just the effect of the view's own writes."""
+        if first is None:
+            return hasattr(self._request, "auth")  # after `login()`, the account may be yet to come
+        request: Any = copy(self._request)
+        request.user, request.auth, _ = self._first
+        try:
+            with tenant_from(self._outer):
+                return (_valid(self._tenant_of(request)) or self._outer) == first
+        except SynchronousOnlyOperation:
+            raise
+        except Exception:
+            return False
 
     def _first_answer(self, user: Any, auth: Any) -> str | None:
         """Return the tenant that the view began with, unless it is that of another signed-in user."""

@@ -150,7 +150,7 @@ def tenants_seen(rf, settings):
 @pytest.mark.parametrize("failure", [None, User.DoesNotExist, AttributeError, AuthenticationFailed])
 @pytest.mark.parametrize("first_user", [AnonymousUser(), User(pk=1)])
 def test_the_first_answer_applies_if_the_second_question_fails(tenants_seen, failure, first_user):
-    assert tenants_seen(["acme", failure, failure], first_user, User(pk=1), "token") == ["acme"] * 2
+    assert tenants_seen(["acme", *[failure] * 4], first_user, User(pk=1), "token") == ["acme"] * 2
 
 
 @pytest.mark.parametrize("failure", [None, User.DoesNotExist])
@@ -164,9 +164,11 @@ def test_a_sign_up_gets_its_tenant_once_that_exists(tenants_seen):
     assert tenants_seen([None, User.DoesNotExist, "acme"], AnonymousUser(), User(pk=1)) == [None, "acme"]
 
 
-def test_the_function_can_refuse_a_token(tenants_seen):
+@pytest.mark.parametrize("first", [None, "named by a header"])
+@pytest.mark.parametrize("auth", [None, "token"])
+def test_the_function_can_refuse_the_views_user(tenants_seen, first, auth):
     with pytest.raises(PermissionDenied):
-        tenants_seen([None, PermissionDenied], AnonymousUser(), User(pk=1), "token")
+        tenants_seen([first, PermissionDenied, first], AnonymousUser(), User(pk=1), auth)
 
 
 def test_a_lazy_user_is_loaded_with_the_first_answer(tenants_seen):

@@ -28,7 +28,7 @@ from django.utils.translation import gettext_lazy, ngettext
 from tenantfair import audit
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access, unless_denied
-from tenantfair.admin.base.customers import selects_tenants
+from tenantfair.admin.base.customers import hides_tenants
 from tenantfair.admin.base.databases import current_alias, require_current_database
 from tenantfair.admin.base.forms import SecondsField, TenantField, typed_tenant
 from tenantfair.admin.base.links import Links, shown_tenant
@@ -370,7 +370,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
 
     def _limited(self, request: HttpRequest, form: Any) -> Any:
         """Return the form for this user. Any task with any arguments could read another tenant's data."""
-        if not selects_tenants(self.get_queryset(request)):
+        if not hides_tenants(self.get_queryset(request)):
             return form
         return _only_for(
             {each if isinstance(each, str) else each.module_path for each in self.schedulable_tasks}, form

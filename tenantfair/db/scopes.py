@@ -38,7 +38,12 @@ def call_in_thread(function: Callable[[], object]) -> None:
         for connection in shared:
             connection.inc_thread_sharing()
             stack.callback(connection.dec_thread_sharing)
-        thread.submit(copy_context().run, _call, with_current_schema(function), shared).result()
+        try:
+            job = thread.submit(copy_context().run, _call, with_current_schema(function), shared)
+        except RuntimeError:  # the interpreter is exiting
+            copy_context().run(function)
+        else:
+            job.result()
 
 
 def _call(function: Callable[[], object], shared: list[BaseDatabaseWrapper]) -> None:

@@ -36,6 +36,7 @@ class CallControl:
         "_is_interrupted",
         "_lock",
         "_was_warned",
+        "asked_at",
         "deadline",
         "delay",
         "has_had_turn",
@@ -71,7 +72,7 @@ class CallControl:
         self.thread: int | None = None
         # That of a coroutine's event loop, unless that is shared.
         self.loop_thread: int | None = None
-        self.is_asked = False
+        self.is_asked, self.asked_at = False, 0.0
         # The worker has recorded an outcome without waiting for the call to end.
         self.is_abandoned = False
         # The call was interrupted because the worker ends. That costs its run no attempt.
@@ -249,7 +250,7 @@ class CallControl:
 
     def ask(self) -> None:
         """Ask the task to end: a coroutine is cancelled, and a function can see it in its context."""
-        self.is_asked = True
+        self.is_asked, self.asked_at = True, self.asked_at or time.monotonic()
         if (cancel := self._cancel) is not None:
             with suppress(RuntimeError):  # its loop has closed
                 cancel()

@@ -3,6 +3,7 @@
 import sys
 
 import pytest
+from django.db.models import Q
 from django.urls import reverse
 
 from tenantfair import policy
@@ -241,3 +242,19 @@ def test_limited_staff_change_the_schedule_of_any_task():
     address = url("change", row(kwargs={"days": 7}).pk)
     person(*ALL).post(address, TYPED | {"cron": "0 9 * * *", "kwargs": '{ "days":7 }'})
     assert PeriodicTask.objects.get().cron == "0 9 * * *"
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+@pytest.mark.parametrize(
+    ("limit", "added"),
+    [
+        (~Q(tenant="globex"), 0),
+        (Q(tenant="acme") | Q(name="shared"), 0),
+        (~Q(tenant=""), 1),
+        (Q(enabled=True), 1),
+    ],
+)
+def test_any_filter_that_names_a_tenant_limits_the_tasks(monkeypatch, limit, added):
+    monkeypatch.setattr(AcmePeriodicTaskAdmin, "get_queryset", lambda *_: PeriodicTask.objects.filter(limit))
+    person(*ALL).post(url("add"), TYPED)
+    assert PeriodicTask.objects.count() == added

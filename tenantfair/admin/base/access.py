@@ -15,7 +15,7 @@ from django.db.models import Exists, Model, OuterRef, QuerySet
 from django.http import HttpRequest
 
 from tenantfair import audit
-from tenantfair.admin.base.customers import is_customer, selects_tenants
+from tenantfair.admin.base.customers import hides_tenants, is_customer, selects_tenants
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.db import sqlstates
 from tenantfair.models import AuditEntry, Batch, Lease, Partition, Run
@@ -85,12 +85,12 @@ class Access:
         may_have_own = issubclass(page.model, Batch | AuditEntry | Lease) and not self.is_limited
         if may_have_own or not getattr(page, "obeys_limits", False):
             return selects_tenants(page.get_queryset(self.request))
-        return self.selects_tenants
+        return selects_tenants(self._queryset(Run)) or selects_tenants(self._queryset(Partition))
 
     @property
-    def selects_tenants(self) -> bool:
+    def hides_tenants(self) -> bool:
         """Whether the runs or the tenants are limited by their owner, and not only by their state or task."""
-        return selects_tenants(self._queryset(Run)) or selects_tenants(self._queryset(Partition))
+        return hides_tenants(self._queryset(Run)) or hides_tenants(self._queryset(Partition))
 
     def may_view(self, model: type[Model]) -> bool:
         """Return whether the site has pages of `model` that the user may view."""

@@ -21,6 +21,7 @@ from tenantfair.conf import get_settings
 from tenantfair.db import Database
 from tenantfair.db.tenant_schemas import has_schemas, in_public_schema, public_schema, tenant_connection
 from tenantfair.models import Run
+from tenantfair.tenants import TENANTLESS_SCOPE
 
 # The fields by which a project can tell whose row it is.
 _IDENTIFYING: Final = frozenset(
@@ -88,6 +89,17 @@ def _schema_of(model: type[Model], alias: str | None = None) -> str | None:
 def selects_tenants(queryset: QuerySet[Any]) -> bool:
     """Return whether a queryset selects rows by their owner, and not only by their state or task."""
     return _selects(queryset.query.where)
+
+
+def hides_tenants(queryset: QuerySet[Any]) -> bool:
+    """Return whether any part of a queryset's filter names owners, even in an `exclude()` or beside an OR."""
+    return selects_tenants(queryset) or _mentions(queryset.query.where)
+
+
+def _mentions(condition: Any) -> bool:
+    if isinstance(condition, WhereNode):
+        return any(map(_mentions, condition.children))
+    return getattr(condition, "rhs", None) != TENANTLESS_SCOPE and _selects(condition)
 
 
 def _selects(condition: Any) -> bool:

@@ -226,7 +226,7 @@ def _may_remove(page: TenantAdmin, request: HttpRequest, scope_key: str) -> bool
         return True
     # A removal also deletes the tenant's limits and pause, which its staff must not lift in that way.
     return not is_customer(request) and not (
-        Access(page.admin_site, request).selects_tenants and _has_limits(scope_key, actor_of(request))
+        Access(page.admin_site, request).hides_tenants and _has_limits(scope_key, actor_of(request))
     )
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from tenantfair.conf import get_settings
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.leftovers import owners, processes, threads
 from tenantfair.execution.leftovers.owners import Owner
@@ -48,9 +49,7 @@ def end(owner: Owner, outcome: Outcome | None, *, may_block: bool = True) -> Non
             # No retry may run beside the others. If they go on, the attempt is stuck, and its process ends.
             while may_block and not control.is_abandoned and (owner.jobs or processes.any_left(owner)):
                 time.sleep(CHECK_SECONDS)
-                # A job that has not begun by now waits behind others, which may be another tenant's.
-                for job in list(owner.jobs):
-                    job.cancel()
+                _cancel_blocked_jobs(owner)
     if owner.is_cut_off:
         # The task has seen its process die, so whatever it has made of that must not be stored.
         threading.Event().wait()
@@ -60,6 +59,14 @@ def end(owner: Owner, outcome: Outcome | None, *, may_block: bool = True) -> Non
         processes.end(owner, is_normal=isinstance(outcome, (Completed, Snoozed, Waiting, Yielded)))
         if may_block:
             threads.sweep()
+
+
+def _cancel_blocked_jobs(owner: Owner) -> None:
+    """Cancel the jobs that wait only behind those of others, before the attempt counts as stuck for them."""
+    jobs, waited = list(owner.jobs), time.monotonic() - owner.control.asked_at
+    if waited > get_settings().stop_grace / 2 and not any(job.running() for job in jobs):
+        for job in jobs:
+            job.cancel()
 
 
 @contextmanager

@@ -1,11 +1,15 @@
 """The idle threads of a task's executor do not keep the connections of Django's pool from its other jobs."""
 
 import threading
-from concurrent.futures import ThreadPoolExecutor
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 from django.db import connection
 
+from tenantfair.execution.control import CallControl
+from tenantfair.execution.leftovers.attempts import _cancel_blocked_jobs
+from tenantfair.execution.leftovers.owners import Owner
 from tests.execution.test_pools import pooled  # noqa: F401 - a fixture
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 
@@ -44,3 +48,18 @@ def test_the_jobs_of_a_single_thread_share_their_session(attempts):
             return executor.submit(value, "SELECT current_setting('app.tenant', true)").result()
 
     assert attempts.run(task) == "acme"
+
+
+@pytest.mark.parametrize(
+    ("waited", "has_running_job", "is_cancelled"), [(60, False, True), (60, True, False), (-60, False, False)]
+)
+def test_a_stopped_attempt_loses_only_jobs_that_stay_behind_those_of_others(
+    waited, has_running_job, is_cancelled
+):
+    first, queued = Future(), Future()
+    owner = Owner(CallControl(), "key", jobs={first, queued})
+    owner.control.asked_at = time.monotonic() - waited
+    if has_running_job:
+        first.set_running_or_notify_cancel()
+    _cancel_blocked_jobs(owner)
+    assert queued.cancelled() is is_cancelled

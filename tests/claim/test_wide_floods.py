@@ -182,3 +182,22 @@ def test_nudges_do_not_pile_up_in_a_queue_that_nobody_claims():
         flood(tenants=["a"])
     claimed("mail")
     assert select("SELECT queue_name FROM tenantfair_nudge") == ["slow"]
+
+
+def test_a_members_places_do_not_pile_up():
+    policy.configure("a", parent="holding")
+    for _ in range(30):
+        flood(tenants=["a"])
+        claimed("mail")
+    assert len(select("SELECT scope_key FROM tenantfair_roster")) < 12
+
+
+def test_the_nudges_of_a_queues_resumes_do_not_pile_up():
+    policy.pause("a")
+    flood(tenants=["a"])
+    claimed()
+    for _ in range(3):
+        policy.pause_queue("idle")
+        policy.resume_queue("idle")
+    claimed("mail")
+    assert select("SELECT queue_name FROM tenantfair_nudge") == ["idle"]

@@ -40,6 +40,17 @@ BEGIN
     -- Without admitted runs all its work is queued, so a group without room need not look at it.
     v_holds := tenantfair_holds_slots(p_scope);
     IF p_due_at IS NULL THEN
+        IF NOT p_queues ? ''::text THEN
+            -- As in tenantfair_needs_tidying: any claim refreshes a member that has a place for all queues.
+            IF current_setting('transaction_isolation') = 'serializable'::text OR EXISTS (
+                SELECT FROM tenantfair_roster
+                WHERE group_key = c_member.group_key AND scope_key = p_scope AND pg_catalog.num_nulls(scope_key) = 0
+                OFFSET 7
+            ) THEN
+                p_queues := '[""]';
+                PERFORM tenantfair_nudge_turn(ring_position, p_scope, p_queues) FROM tenantfair_turn_of(p_scope);
+            END IF;
+        END IF;
         INSERT INTO tenantfair_roster (group_key, scope_key, is_queued, queue_name, line, queue_sets, is_for_rest, turn)
         SELECT c_member.group_key, p_scope, NOT v_holds, jsonb_array_elements_text(p_queues), place.*
         FROM tenantfair_places(c_member) AS place;

@@ -42,7 +42,10 @@ BEGIN
     END IF;
     IF v_queues IS NOT NULL THEN
         INSERT INTO tenantfair_nudge (ring_position, scope_key, queue_name)
-        SELECT ring_position, scope_key, jsonb_array_elements_text(v_queues) FROM tenantfair_alarm WHERE is_limited;
+        SELECT ring_position, scope_key, jsonb_array_elements_text(v_queues) FROM tenantfair_alarm WHERE is_limited
+        -- Those of a queue that nobody claims would pile up.
+        EXCEPT
+        SELECT ring_position, scope_key, queue_name FROM tenantfair_nudge WHERE queue_name <> ''::text AND v_queues ? queue_name;
         PERFORM tenantfair_enlist_for(scope_key, v_queues, NULL::timestamptz)
         FROM tenantfair_roster WHERE reason IS NOT NULL GROUP BY scope_key;
     END IF;

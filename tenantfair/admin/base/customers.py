@@ -92,14 +92,18 @@ def selects_tenants(queryset: QuerySet[Any]) -> bool:
 
 
 def hides_tenants(queryset: QuerySet[Any]) -> bool:
-    """Return whether any part of a queryset's filter names owners, even in an `exclude()` or beside an OR."""
+    """Return whether a queryset selects owners, or names tenants in an `exclude()` or beside an OR."""
     return selects_tenants(queryset) or _mentions(queryset.query.where)
 
 
 def _mentions(condition: Any) -> bool:
     if isinstance(condition, WhereNode):
         return any(map(_mentions, condition.children))
-    return getattr(condition, "rhs", None) != TENANTLESS_SCOPE and _selects(condition)
+    field = getattr(getattr(condition, "lhs", None), "target", None)
+    is_of_tenant = getattr(field, "name", None) in {"scope_key", "tenant_id", "tenant"}
+    return (
+        is_of_tenant and condition.rhs not in (TENANTLESS_SCOPE, [TENANTLESS_SCOPE]) and _selects(condition)
+    )
 
 
 def _selects(condition: Any) -> bool:

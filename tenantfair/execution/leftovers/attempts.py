@@ -64,9 +64,15 @@ def end(owner: Owner, outcome: Outcome | None, *, may_block: bool = True) -> Non
 def _cancel_blocked_jobs(owner: Owner) -> None:
     """Cancel the jobs that wait only behind those of others, before the attempt counts as stuck for them."""
     jobs, waited = list(owner.jobs), time.monotonic() - owner.control.asked_at
-    if waited > get_settings().stop_grace / 2 and not any(job.running() for job in jobs):
-        for job in jobs:
-            job.cancel()
+    if (
+        jobs
+        and waited > get_settings().stop_grace - 3 * CHECK_SECONDS
+        and not any(job.running() for job in jobs)
+    ):
+        count = sum(job.cancel() for job in jobs)
+        log_safely(
+            logger, logging.WARNING, "A stopped task's jobs had not begun, and are cancelled: %d", count
+        )
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import canvas, chords, current, internals, replacing, results, waiting
 from tenantfair.contrib.celery.messages import PREFIX
 from tenantfair.contrib.celery.options import size_limit
-from tenantfair.contrib.celery.transport import outside_event_loop
+from tenantfair.contrib.celery.transport import from_any_thread
 from tenantfair.core import payloads
 from tenantfair.core.errors import safe_error_text
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound
@@ -73,7 +73,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
         meta = self._get_result_meta(result=result, state=state, traceback=traceback, request=request)
         if (attempt := current.of_task(task_id)) is None:
             note = partial(results.write_notes, [task_id], self._fitted(meta))
-            current.write(partial(outside_event_loop, note))  # a note counts only if it is newer than the run
+            current.write(partial(from_any_thread, note))  # a note counts only if it is newer than the run
             return
         is_progress = state not in states.READY_STATES and state != states.RETRY
         # A worker writes the progress of all its tasks in one statement, so that has the limit of any run.
@@ -88,11 +88,11 @@ class Backend(BaseBackend):  # type: ignore[misc]
             meter.latest = progress.checked(0, None, str(state))._replace(detail=detail)
 
     def _forget(self, task_id: str) -> None:
-        outside_event_loop(partial(results.forget, task_id))
+        from_any_thread(partial(results.forget, task_id))
 
     def _save_group(self, group_id: str, result: Any) -> Any:
         stored = self._pack({"status": states.SUCCESS, "result": result.as_tuple()})
-        outside_event_loop(partial(results.write_notes, [_GROUP + group_id], stored))
+        from_any_thread(partial(results.write_notes, [_GROUP + group_id], stored))
         return result
 
     def _restore_group(self, group_id: str) -> dict[str, Any] | None:
@@ -171,12 +171,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
         if not (task_ids := canvas.step_ids(signatures)):
             return
         meta = self._get_result_meta(self.prepare_exception(error), state, traceback, None)
-        results.write_notes(task_ids, self._fitted(meta | {"children": []}))
-        for found in results.read(task_ids).values():
-            # A task that these steps replace waits for the one that has its id.
-            if found.run is not None and not found.run.has_ended:
-                with suppress(RunBusy, RunNotActive, RunNotFound):
-                    replacing.give_up(found.run.run_id, found.run.alias)
+        from_any_thread(partial(_end_steps, task_ids, self._fitted(meta | {"children": []})))
 
     def apply_chord(self, header_result_args: tuple[Any, Any], body: Any, **_: Any) -> None:
         """Have the members that Celery sends next collected into a batch."""
@@ -193,7 +188,8 @@ class Backend(BaseBackend):  # type: ignore[misc]
         if attempt is not None and (attempt.result or {}).get("status") != state:
             self.store_result(request.id, result, state, request=request)
         if request.group and (attempt is None or attempt.context.batch_id is None):
-            chords.wake_join(canvas.join_id(request.group), has_succeeded=state == states.SUCCESS)
+            join_id = canvas.join_id(request.group)
+            from_any_thread(partial(chords.wake_join, join_id, has_succeeded=state == states.SUCCESS))
 
     def _fitted(self, meta: dict[str, Any], limit: int | None = None) -> results.Stored:
         """Return `meta` within the size limit. Celery fails a task whose result raises `EncodeError`."""
@@ -237,7 +233,7 @@ class _ReadsInPages:
         for first in range(0, len(self.results), waiting.PER_POLL):
             page = self.results[first : first + waiting.PER_POLL]
             unread = [each for each in page if not (isinstance(each, ResultSet) or internals.is_cached(each))]
-            found = outside_event_loop(partial(results.read, [each.id for each in unread])) if unread else {}
+            found = from_any_thread(partial(results.read, [each.id for each in unread])) if unread else {}
             for member in unread:
                 if found[member.id].is_ready:
                     internals.cache(member, self.backend.meta_of(member.id, found[member.id]))
@@ -248,8 +244,17 @@ class _ReadsInPages:
                 return
 
 
+def _end_steps(task_ids: list[str], stored: results.Stored) -> None:
+    results.write_notes(task_ids, stored)
+    for found in results.read(task_ids).values():
+        # A task that these steps replace waits for the one that has its id.
+        if found.run is not None and not found.run.has_ended:
+            with suppress(RunBusy, RunNotActive, RunNotFound):
+                replacing.give_up(found.run.run_id, found.run.alias)
+
+
 def _read(task_id: str) -> results.Found:
-    return outside_event_loop(partial(results.read, [task_id]))[task_id]
+    return from_any_thread(partial(results.read, [task_id]))[task_id]
 
 
 def _error_of(run: results.Row) -> Any:

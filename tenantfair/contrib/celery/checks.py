@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeAlias
 
 from celery import Celery, Task, signals
 from celery.app.defaults import DEFAULTS
 from celery.worker.control import Panel
 from django.core.checks import CheckMessage, Error, Info, Warning
+from django.template import engines
 from django.urls import get_resolver
 from kombu.common import Broadcast
 
@@ -17,10 +18,12 @@ from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import batches, internals, lifecycle, options
 from tenantfair.contrib.celery.messages import PREFIX
 from tenantfair.contrib.celery.publishing import is_sent_at_once
-from tenantfair.contrib.celery.tasks import loaded_app
+from tenantfair.contrib.celery.tasks import import_tasks
 from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
+
+_Tasks: TypeAlias = dict[str, Task]
 
 _USE_QUEUE_LIMITS: Final = "Route the task to a queue, and give that a rate in TENANTFAIR['QUEUE_LIMITS']."
 # Celery's settings that have no effect, with what to use instead.
@@ -48,15 +51,27 @@ def check_app() -> list[CheckMessage]:
         options.tenant_function()
         options.first_priority()
         options.is_tenant_first()
+        options.isolates_soft_limits()
     except ConfigurationError as error:
         return [Error(str(error), id="tenantfair.E201")]
+    _import_like_other_checks()
+    tasks: _Tasks = {}
     messages = [*_private_names(app), *_broker(app), *_unused_settings(app)]
     try:
-        messages += [*_unused_code(loaded_app()), *_locks(app)]
+        import_tasks()
+        tasks = internals.tasks_so_far(app)
+        messages += [*_unused_code(app, tasks), *_locks(app, tasks), *_soft_limits(app, tasks)]
     except Exception as error:  # a warning, because only workers need to import every task
         detail = f"Celery's tasks cannot be imported: {type(error).__name__}: {error}"
         messages.append(Warning(detail, hint="No worker will start here.", id="tenantfair.W202"))
-    return [*messages, *_priorities(app), *_other_brokers(app)]
+    return [*messages, *_priorities(app, tasks), *_other_brokers(app)]
+
+
+def _import_like_other_checks() -> None:
+    """Import the URLs and the template tags, which may define apps, tasks and receivers."""
+    for load in (lambda: get_resolver().url_patterns, engines.all):
+        with suppress(Exception):  # Django's own checks report that
+            load()
 
 
 def _private_names(app: Celery) -> Iterator[CheckMessage]:
@@ -83,8 +98,6 @@ def _broker(app: Celery) -> Iterator[CheckMessage]:
 
 def _other_brokers(app: Celery) -> Iterator[CheckMessage]:
     """Report the other apps that keep a broker. That is no warning, because one may serve another service."""
-    with suppress(Exception):  # Django's own checks report that
-        _ = get_resolver().url_patterns  # another app may be imported only there
     for other in internals.other_apps(app):
         with suppress(Exception):  # its configuration cannot be loaded, so it sends nothing
             url = other.conf.broker_write_url
@@ -138,8 +151,8 @@ def _needing_processes(app: Celery) -> Iterator[CheckMessage]:
         yield Warning(detail, hint="Set CELERY_TASK_TIME_LIMIT too.", id="tenantfair.W204")
 
 
-def _unused_code(app: Celery) -> Iterator[CheckMessage]:
-    for name, task in sorted(app.tasks.items()):
+def _unused_code(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
+    for name, task in tasks.items():
         if task.rate_limit and task.rate_limit != app.conf.task_default_rate_limit:
             yield _no_effect(f"The rate_limit of {name}", _USE_QUEUE_LIMITS)
         if batches.is_batched(task):
@@ -149,7 +162,7 @@ def _unused_code(app: Celery) -> Iterator[CheckMessage]:
             yield _no_effect(
                 f"The Request or Strategy of {name}", "Use the task's hooks, such as on_failure."
             )
-    if once := sorted(name for name, task in app.tasks.items() if task.reject_on_worker_lost is False):
+    if once := sorted(name for name, task in tasks.items() if task.reject_on_worker_lost is False):
         hint = "A dead worker's task starts again. Make it safe to repeat."
         yield _no_effect(f"reject_on_worker_lost=False, as in {once[0]},", hint)
     for name, command in sorted(Panel.data.items()):
@@ -165,12 +178,12 @@ def _unused_code(app: Celery) -> Iterator[CheckMessage]:
             yield _no_effect(f"The bootstep {getattr(step, 'name', step)}", hint)
 
 
-def _locks(app: Celery) -> Iterator[CheckMessage]:
+def _locks(app: Celery, every: _Tasks) -> Iterator[CheckMessage]:
     """Check the tasks of add-ons that take a lock when a task is sent, and release it when that has run."""
     for package in ("celery_once", "celery_singleton"):
         tasks = [
             task
-            for _, task in sorted(app.tasks.items())
+            for task in every.values()
             if any(base.__module__.partition(".")[0] == package for base in type(task).__mro__)
         ]
         if names := ", ".join(task.name for task in tasks if not is_sent_at_once(task)):
@@ -183,13 +196,28 @@ def _locks(app: Celery) -> Iterator[CheckMessage]:
             yield Warning(detail, hint="Set CELERY_SINGLETON_BACKEND_URL.", id="tenantfair.W208")
 
 
-def _priorities(app: Celery) -> Iterator[CheckMessage]:
+def _soft_limits(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
+    usual = (None, 0, app.conf.task_soft_time_limit)
+    names = ", ".join(name for name, task in tasks.items() if task.soft_time_limit not in usual)
+    if names and get_settings().pool == "threads" and options.isolates_soft_limits() is None:
+        detail = (
+            "These tasks have a soft_time_limit, so each running one gets a process, which loads the project"
+            f" again and needs as much memory: {names}"
+        )
+        hint = (
+            f"Set {options.SETTING}['ISOLATE_SOFT_LIMITS'] = False to keep them in their threads, where the"
+            " limit cannot interrupt a sleep."
+        )
+        yield Info(detail, hint=hint, id="tenantfair.I203")
+
+
+def _priorities(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
     conf = app.conf
     is_used = (
         conf.task_default_priority
         or conf.task_queue_max_priority
         or conf.broker_transport_options.keys() & {"priority_steps", "queue_order_strategy"}
-        or any(task.priority for task in app.tasks.values())
+        or any(task.priority for task in tasks.values())
     )
     if is_used and options.first_priority() is None:
         hint = (

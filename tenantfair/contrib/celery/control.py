@@ -39,10 +39,14 @@ def execute(command: Mapping[str, Any]) -> list[dict[str, Any]]:
         advice = next((text for methods, text in _INSTEAD.items() if method in methods), other)
         raise NotSupported(f"tenantfair:// has no control command {method!r}. {advice}")
     answers = inspection.QUESTIONS[method](inspection.live_nodes(), **arguments)
-    return [{node: answer} for node, answer in answers.items() if _is_addressed(node, command)]
+    return [{name: answer} for node, answer in answers.items() for name in _addressed_as(node, command)]
 
 
-def _is_addressed(node: str, command: Mapping[str, Any]) -> bool:
+def _addressed_as(node: str, command: Mapping[str, Any]) -> list[str]:
+    """Return the names by which the command addresses a node. It stands for any worker on its host."""
     if destination := command.get("destination"):
-        return node in destination
-    return not command.get("pattern") or bool(match(node, command["pattern"], command.get("matcher")))
+        host = node.partition("@")[2]
+        hosts = host, host.partition(".")[0]  # Celery's %h and %n
+        return [name for name in dict.fromkeys(destination) if name.partition("@")[2] in hosts]
+    is_matched = not command.get("pattern") or match(node, command["pattern"], command.get("matcher"))
+    return [node] if is_matched else []

@@ -30,7 +30,7 @@ from tenantfair.contrib.celery import (
     transport,  # noqa: F401 - as the backend
 )
 from tenantfair.contrib.celery.messages import PREFIX, Message, latest_message
-from tenantfair.contrib.celery.tasks import adopt_later_tasks, loaded_app, task_named
+from tenantfair.contrib.celery.tasks import adopt_later_tasks, import_tasks, loaded_app, task_named
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import RunContext
 from tenantfair.frameworks import Framework, Phase
@@ -67,11 +67,13 @@ class CeleryFramework(Framework):
 
     def preload(self) -> None:
         """Import the tasks. Celery's own worker does so before it forks too, so that is safe."""
+        options.isolates_soft_limits()  # a wrong value must stop the worker, and not each run
         try:
+            import_tasks()
+            lifecycle.import_project()
             loaded_app()
         except ImportError as error:
             raise ConfigurationError(f"Celery's tasks cannot be imported: {error}") from error
-        lifecycle.import_project()
         adopt_later_tasks()
 
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
@@ -120,7 +122,7 @@ class CeleryFramework(Framework):
         with suppress(LookupError, TypeError, ValueError):  # the attempt will report what is wrong
             app = loaded_app()
             _, soft = attempts.time_limits(app, latest_message(args[0], state))
-            return bool(soft != app.conf.task_soft_time_limit)
+            return bool(soft != app.conf.task_soft_time_limit) and options.isolates_soft_limits() is not False
         return False
 
     def on_failure(self, context: AnyTaskContext, error: BaseException) -> None:

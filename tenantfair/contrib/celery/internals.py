@@ -7,9 +7,10 @@ from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 from typing import Any
 
-from celery import Celery, _state
+from celery import Celery, _state, shared_task
 from celery.backends.base import DisabledBackend
 from celery.fixups.django import DjangoFixup
+from celery.local import maybe_evaluate
 
 from tenantfair.db.internals import Use
 
@@ -17,7 +18,7 @@ from tenantfair.db.internals import Use
 def used(app: Celery) -> Iterator[Use]:
     """Yield the private names that this package reads or overrides, for the system check."""
     yield Use("celery._state", "_get_active_apps _on_app_finalizers")
-    yield Use("celery.Celery", "_fixups", lambda _: app)
+    yield Use("celery.Celery", "_fixups _pending _tasks", lambda _: app)
     yield Use("celery.app.trace.TraceInfo", "_log_error")
     if fixups := [each for each in getattr(app, "_fixups", ()) if isinstance(each, DjangoFixup)]:
         yield Use("celery.fixups.django.DjangoFixup", "_worker_fixup", lambda _: fixups[0])
@@ -40,6 +41,18 @@ def other_apps(app: Celery) -> list[Celery]:
 def task_adders() -> set[Callable[[Celery], object]]:
     """Return the functions with which `finalize()` gives an app the tasks of all apps."""
     return set(_state._on_app_finalizers)
+
+
+def tasks_so_far(app: Celery) -> dict[str, Any]:
+    """Return the tasks by name. `app.tasks` would finalize the app before all its receivers exist."""
+    if app.autofinalize and not app.finalized:
+        for add in task_adders():
+            # Those of the decorators, which `finalize()` can repeat without an effect.
+            if getattr(add, "__module__", None) in (shared_task.__module__, Celery.__module__):
+                add(app)
+        for task in list(app._pending):
+            maybe_evaluate(task)
+    return dict(sorted(app._tasks.items()))
 
 
 @contextmanager

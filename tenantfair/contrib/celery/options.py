@@ -19,7 +19,7 @@ NAME: Final = "celery"
 SETTING: Final = "TENANTFAIR['CELERY']"
 URL: Final = "tenantfair://"
 
-_KEYS: Final = ("APP", "TENANT", "TENANT_FIRST", "FIRST_PRIORITY")
+_KEYS: Final = ("APP", "TENANT", "TENANT_FIRST", "FIRST_PRIORITY", "ISOLATE_SOFT_LIMITS")
 _DEFAULT_SIZE_LIMIT: Final = 16 * 1024 * 1024
 
 # It takes a task's name, args and kwargs, and a dictionary with its "options" and "headers".
@@ -55,6 +55,13 @@ def is_tenant_first() -> bool:
         raise ConfigurationError(f"{SETTING}['TENANT_FIRST'] is True or False, not {shown(value)}")
     if value and _options().get("TENANT") is None:
         raise ConfigurationError(f"{SETTING}['TENANT_FIRST'] needs a function in {SETTING}['TENANT']")
+    return value
+
+
+def isolates_soft_limits() -> bool | None:
+    """Return whether a task with a soft limit of its own gets a process. If that is not set, it does."""
+    if not isinstance(value := _options().get("ISOLATE_SOFT_LIMITS"), bool | None):
+        raise ConfigurationError(f"{SETTING}['ISOLATE_SOFT_LIMITS'] is True or False, not {shown(value)}")
     return value
 
 

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from celery import Celery
 
@@ -19,8 +19,18 @@ from tenantfair.core.task_options import MAX_RETRY_LIMIT
 from tenantfair.tenant_task import TenantTask
 
 _loading: Final = threading.RLock()
+_imported: Final[WeakSet[Celery]] = WeakSet()
 # For each loaded app, the `task_adders()` that it has had.
 _loaded: Final[WeakKeyDictionary[Celery, set[Callable[[Celery], object]]]] = WeakKeyDictionary()
+
+
+def import_tasks() -> None:
+    """Import the modules of tasks. Unlike `loaded_app()`, it leaves `on_after_finalize` for later."""
+    app = get_app()
+    with _loading, without_django_fixup(app):
+        if app not in _imported:
+            app.loader.import_default_modules()
+            _imported.add(app)
 
 
 def loaded_app() -> Celery:
@@ -28,7 +38,7 @@ def loaded_app() -> Celery:
     app = get_app()
     if app not in _loaded:
         with _loading, without_django_fixup(app):
-            app.loader.import_default_modules()
+            import_tasks()
             app.finalize()
             _loaded[app] = task_adders()
     return app

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
@@ -20,7 +19,9 @@ from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import publish
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import BacklogFull
+from tenantfair.execution.isolation import has_running_loop
 from tenantfair.execution.sessions.other_connections import on_other_connections
+from tenantfair.execution.sessions.pools import pooled_aliases
 from tenantfair.execution.sessions.transactions import close_broken
 
 T = TypeVar("T")
@@ -169,7 +170,7 @@ class _RedisClient:
 def with_database(function: Callable[[], T]) -> T:
     """Return `function()`, which does a broker's work. A refusal or an outage is also a broker's error."""
     try:
-        return outside_event_loop(partial(_reconnecting, function))
+        return from_any_thread(partial(_reconnecting, function))
     except BacklogFull as error:
         raise BrokerBacklogFull(error.tenant_id, error.max_backlog) from None
     except OperationalError as error:
@@ -214,12 +215,20 @@ def _reconnecting(function: Callable[[], T]) -> T:
     return function()
 
 
-def outside_event_loop(function: Callable[[], T]) -> T:
-    """Return `function()`. Celery's calls may block an event loop, where Django refuses to query."""
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        pass
-    else:
+def from_any_thread(function: Callable[[], T]) -> T:
+    """Return `function()`, which queries for a call that was written for a broker.
+
+    That call may be in an event loop, where Django refuses to query. Or its thread may end without closing
+    its connections, which Django's pool would then never get back.
+    """
+    if has_running_loop():
         return on_other_connections(function)
-    return function()
+    if current.attempt.get() is not None:  # the worker takes a task's connections back
+        return function()
+    unopened = [connections[alias] for alias in pooled_aliases() if connections[alias].connection is None]
+    try:
+        return function()
+    finally:
+        for connection in unopened:
+            if connection.autocommit:  # otherwise the caller has yet to commit
+                connection.close()

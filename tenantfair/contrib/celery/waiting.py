@@ -17,7 +17,7 @@ from celery.result import GroupResult
 from tenantfair import databases
 from tenantfair.contrib.celery import canvas, current, results
 from tenantfair.contrib.celery.exceptions import ResultLost, ResultLostTimeout, WaitRefusedTimeout
-from tenantfair.contrib.celery.transport import outside_event_loop
+from tenantfair.contrib.celery.transport import from_any_thread
 from tenantfair.db import Database
 from tenantfair.exceptions import RunNotFound, WaitRefused
 from tenantfair.runs import watching
@@ -63,7 +63,7 @@ def _poll(
         window = dict(islice(left.items(), PER_POLL))
         before = {n: canvas.predecessors(each) + canvas.predecessors(group) for n, each in window.items()}
         wanted = {task_id for n, each in window.items() for task_id in (each.id, *before[n])}
-        found = outside_event_loop(partial(results.read, wanted))
+        found = from_any_thread(partial(results.read, wanted))
         for n, result in window.items():
             outcome = results.outcome(*(found[task_id] for task_id in (result.id, *before[n])))
             if outcome.is_discarded or (outcome.is_absent and result.id in known):
@@ -81,7 +81,7 @@ def _poll(
             on_interval()
         lineage = [left[first].id, *before[first]]
         try:
-            outside_event_loop(partial(_require_possible, left[first], lineage, found))
+            from_any_thread(partial(_require_possible, left[first], lineage, found))
         except WaitRefused as refusal:
             raise (refusal if timeout is None else WaitRefusedTimeout(*refusal.args)) from None
         pause = next(pauses)

@@ -33,6 +33,7 @@ def test_a_project_without_tasks_setting_has_no_message(settings):
         ({"TENANT": "os.path.basename"}, "must take (name, args, kwargs)"),
         ({"TENANT_FIRST": "yes"}, "True or False"),
         ({"TENANT_FIRST": True}, "needs a function"),
+        ({"ISOLATE_SOFT_LIMITS": "no"}, "True or False"),
         ({"TENNANT": "x"}, "TENANT"),
         ({"FIRST_PRIORITY": "redis"}, "'highest' or 'lowest'"),
     ],
@@ -83,7 +84,7 @@ def test_a_receiver_of_a_signal_that_is_never_sent_is_reported():
 
 
 def test_tasks_that_cannot_be_imported_do_not_stop_other_commands(monkeypatch):
-    monkeypatch.setattr(checks, "loaded_app", lambda: __import__("shop_is_missing"))
+    monkeypatch.setattr(checks, "import_tasks", lambda: __import__("shop_is_missing"))
     assert ids() == ["W202"]
 
 
@@ -162,3 +163,14 @@ def test_neither_a_second_broker_nor_eager_tasks_fail_a_check_that_stops_at_warn
     with Celery("second", broker="memory://", set_as_current=False):
         assert deployment_ids() >= {"I201", "I202"}
         assert deployment_ids(level=WARNING) == before
+
+
+def test_tasks_that_get_a_process_for_a_soft_limit_are_named_until_the_project_chooses(
+    celery_project, monkeypatch
+):
+    monkeypatch.setattr(note, "soft_time_limit", 10)
+    (message,) = checks.check_app()
+    assert (message.id, message.level < WARNING) == ("tenantfair.I203", True)
+    assert (note.name in message.msg, "ISOLATE_SOFT_LIMITS" in message.hint) == (True, True)
+    celery_project["ISOLATE_SOFT_LIMITS"] = False
+    assert ids() == []

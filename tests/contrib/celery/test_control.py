@@ -55,6 +55,12 @@ def test_each_live_machine_that_is_addressed_answers_a_ping(inspect, monkeypatch
     assert app.control.inspect(pattern="*@b", matcher="glob").ping() == {"celery@b": PONG}
 
 
+def test_a_named_node_on_a_live_host_answers_by_that_name(inspect):
+    report_worker(host="c.example.com")
+    names = ["drive@a", "drive@c", "drive@c.example.com"]
+    assert app.control.inspect([*names, "drive@dead"]).ping() == dict.fromkeys(names, PONG)
+
+
 def test_each_unfinished_task_is_listed_once_in_celerys_terms(inspect):
     running = note.delay(1, word="x")
     policy.synchronize()

@@ -134,3 +134,12 @@ def test_tasks_that_wait_in_all_task_processes_do_not_wait_for_ever(stage):
 
     assert set(noted(stage, "failure", "error")) == {("WaitRefused",)}
     assert len(noted(stage, "quiet")) == 2
+
+
+@pytest.mark.parametrize("isolates", [None, False])
+def test_the_project_can_keep_tasks_with_a_soft_limit_in_their_threads(stage, isolates):
+    stage.tenantfair["CELERY"]["ISOLATE_SOFT_LIMITS"] = isolates
+    send(stage, "quiet.apply_async(soft_time_limit=600)")
+
+    assert stage.start_worker("--batch").exit_code() == 0
+    assert noted(stage, "quiet", "is_child") == [(isolates is None,)]

@@ -133,6 +133,8 @@ class Lifecycle:
     is_announcer: bool = True
     phase: Phase = "stopped"
     is_to_be_replaced: Callable[[], bool] = lambda: False
+    # Returns once the command's other workers have ended their tasks.
+    await_others: Callable[[], None] = lambda: None
 
     @contextmanager
     def serving(self, pool: Pool, concurrency: int, queues: Sequence[str] | None) -> Iterator[None]:
@@ -148,6 +150,8 @@ class Lifecycle:
             finally:
                 if not self.is_to_be_replaced():
                     self.announce("stopping")
+                    if self.is_announcer and enabled():
+                        self.await_others()
                     self.announce("stopped")
 
     def announce(self, phase: Phase) -> None:

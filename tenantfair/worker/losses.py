@@ -1,13 +1,14 @@
 """Marks the leases that are no longer this worker's, and keeps cancelled tasks from filling the reserve.
 
 A cancel frees the tenant's slot at once, but with CANCEL_GRACE the task keeps its thread. A tenant that
-cancels and enqueues in a loop would so get every thread. Its next runs are isolated instead, because a task
-process stops at once.
+cancels and enqueues in a loop would so get every thread. From its second cancelled task on, its next runs are
+isolated instead, because a task process stops at once. One cancel is not worth the memory of those processes.
 """
 
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -60,6 +61,6 @@ def note_cancels(context: Context, claimed: Sequence[HeldLease]) -> None:
         if own := [held for held in earlier if held.lease.tenant_id in tenants and not held.is_cancelled]:
             with suppress(Error), context.connections.deadline(DISPATCHER):  # the next claim reports it
                 check(context, own)
-    cancelling = {held.lease.tenant_id for held in context.leases.in_grace()}
+    cancelling = Counter(held.lease.tenant_id for held in context.leases.in_grace())
     for held in claimed:
-        held.follows_cancel = held.lease.tenant_id in cancelling
+        held.follows_cancel = cancelling[held.lease.tenant_id] > 1

@@ -193,7 +193,8 @@ class Worker:
             preflight.check_task_processes(self.config)
             skip_unread_framework_records()
             serving = self.lifecycle.serving(self.config.pool, self.config.concurrency, self.config.queues)
-            with self._requests, pools.fitted_to(self.config.concurrency), serving:
+            share = self.config.concurrency / self._whole.concurrency
+            with self._requests, pools.fitted_to(self.config.concurrency, share), serving:
                 return self._work()
         finally:
             self._requests.close()

@@ -18,7 +18,7 @@ class Rig:
     """A worker's leases, whose clocks the test sets."""
 
     def __init__(self):
-        self.context = worker_context(threads=2, owns_process=True)
+        self.context = worker_context(threads=3, owns_process=True)
         self.timeouts = Timeouts(self.context, Completer(self.context))
         self.stuck, self.seconds = [], 0
         self.timeouts._on_stuck = self.stuck.append
@@ -79,6 +79,7 @@ def test_a_drain_or_the_time_limit_ends_the_grace(rig, end):
 
 @pytest.mark.parametrize(("tenant", "follows"), [("acme", True), ("globex", False)])
 def test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_does(rig, tenant, follows):
+    rig.lose(rig.start())
     runs.cancel(rig.start().lease.run_id)
     rig.context.threads.pool.last_end = math.inf
 
@@ -89,8 +90,15 @@ def test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_do
     assert rig.stuck_after(4) == [second] * follows
 
 
-def test_so_does_any_start_that_follows_no_end(rig):
+def test_one_cancel_starts_no_task_process(rig):
+    rig.lose(rig.start())
+
+    assert not rig.start().follows_cancel
+
+
+def test_any_start_that_follows_no_end_finds_a_second_cancel(rig):
     rig.context.threads.kept = 0
+    rig.lose(rig.start())
     runs.cancel(rig.start().lease.run_id)
 
     assert rig.start().follows_cancel

@@ -9,6 +9,7 @@ One turn covers all the pools that are too small, so tasks that use two of them 
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -50,10 +51,13 @@ def stated_sizes() -> dict[str, int]:
 
 
 @contextmanager
-def fitted_to(threads: int) -> Iterator[None]:
-    """Let the pools serve `threads` more tasks during the block, and restore their settings afterwards."""
+def fitted_to(threads: int, share: float = 1) -> Iterator[None]:
+    """Let the pools serve `threads` more tasks during the block, and restore their settings afterwards.
+
+    A worker with only a `share` of its command's threads keeps only that share of `min_size` open.
+    """
     try:
-        _fitter.add(threads)
+        _fitter.add(threads, share)
         _find_small_pools()
         yield
     finally:
@@ -140,7 +144,7 @@ class _Fitter:
             original = self._originals.get(alias)
             return original[1] if original else connections.settings[alias]["OPTIONS"]["pool"]
 
-    def add(self, threads: int) -> None:
+    def add(self, threads: int, share: float = 1) -> None:
         """Fit the pools to `threads` more tasks, or to fewer if it is negative."""
         with self._lock:
             is_first = self.threads == 0
@@ -150,7 +154,7 @@ class _Fitter:
                 by_alias = {alias: connections.settings[alias]["OPTIONS"] for alias in pooled_aliases()}
                 self._originals = {alias: (options, options["pool"]) for alias, options in by_alias.items()}
             for alias, (options, stated) in self._originals.items():
-                options["pool"] = _fitted(stated, self.threads) if self.threads else stated
+                options["pool"] = _fitted(stated, self.threads, share) if self.threads else stated
                 connection: Any = connections[alias]
                 if is_first or not self.threads:
                     # A connection that the host has taken, as in a system check, stays usable. It belongs to
@@ -174,11 +178,13 @@ def _stated_size(stated: Any) -> object:
     return stated.get("min_size") if stated.get("max_size") is None else stated["max_size"]
 
 
-def _fitted(stated: Any, threads: int) -> dict[str, Any]:
+def _fitted(stated: Any, threads: int, share: float) -> dict[str, Any]:
     """Return the "pool" option for `threads` tasks."""
     # All threads may wait at once while the pool grows.
     fitted = {**(stated if isinstance(stated, Mapping) else {}), "max_waiting": 0}
     if _stated_size(stated) is None:
         # One to spare, for the project's own threads.
         fitted["max_size"] = max(threads + 1, _DEFAULT_SIZE)
+    if share < 1 and isinstance(least := fitted.get("min_size", _DEFAULT_SIZE), int):
+        fitted |= {"max_size": _stated_size(fitted), "min_size": math.ceil(least * share)}
     return fitted

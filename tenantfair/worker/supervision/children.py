@@ -53,6 +53,10 @@ class Report:
     # It has ended for lack of work, but could not serve one of its databases.
     is_incomplete: bool = False
     is_finished: bool = False
+    # It has drained, and waits for the other workers' tasks before it tells the task frameworks.
+    awaits_others: bool = False
+    has_pool: bool = False
+    rotating_files: tuple[str, ...] = ()
     # The last phase of the command that the task frameworks were told.
     phase: Phase | None = None
 
@@ -94,6 +98,8 @@ class Work(Role):
     folder: str | None
     # The descriptor of the command's `ReserveBoard`. A supervisor of 0.5.0 has none.
     board: int | None = None
+    # Whether `Report.awaits_others` gets an answer. A supervisor of 0.6.0 gives none.
+    may_await_others: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -167,7 +173,8 @@ class Child:
     def _is_frozen(self) -> bool:
         before = self._alive_at
         self._alive_at = min(filter(None, (table[ALIVE_AT] for table in self.tables)), default=0.0)
-        is_silent = 0 < self._alive_at == before and not (self.report.is_finished or self.report.is_debugged)
+        is_excused = self.report.is_finished or self.report.awaits_others or self.report.is_debugged
+        is_silent = 0 < self._alive_at == before and not is_excused
         # Count checks and not time: if the whole container was paused, the worker is not frozen.
         self._silent_checks = self._silent_checks + 1 if is_silent else 0
         if self._silent_checks * CHECK_SECONDS > FROZEN_SECONDS and is_stopped(self.pid):

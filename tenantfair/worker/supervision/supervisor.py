@@ -27,6 +27,7 @@ from tenantfair.worker.supervision.children import (
     DUMP_SIGNAL,
     Child,
     Death,
+    Report,
     Settle,
     Work,
     reap,
@@ -71,6 +72,11 @@ _BESIDE_LENDER: Final = (
     "while it loaded the project for the reserved threads. If the project opens a port while it loads, let it"
     ' go on when that is taken, or set TENANTFAIR["RESERVE_PROCESS"] = False'
 )
+_SHARED_LOGS: Final = (
+    "Check the settings: several processes of this command rotate %s, which can lose lines. Use"
+    " logging.handlers.WatchedFileHandler with logrotate, or log to standard error"
+)
+_ISOLATED: Final = "tenantfair_worker_events_total", (("event", "isolated"),)
 _NEVER_STARTED: Final = (
     "before it had started. Each process runs the command line again. If the project can be set up only"
     ' once, as under a lock, start the worker with call_command("tenantfair_worker")'
@@ -90,6 +96,8 @@ class _Slot:
     start_at: float = 0.0
     healthy_at: float = -math.inf
     is_done: bool = False
+    # Whether one of its workers has ever loaded the project.
+    has_loaded: bool = False
     wants_reserve: bool = False
     phase: Phase = "stopped"
 
@@ -122,6 +130,7 @@ class Supervisor:
         # When the first and the second request to stop were passed on.
         self._stops: list[float] = []
         self._touch_at = 0.0
+        self._has_warned_of_logs = False
         self._codes: set[int] = set()
         self._records: deque[logging.LogRecord] = deque()
         # The counters of the children that have ended, and of all. The metrics thread reads the latter.
@@ -156,6 +165,8 @@ class Supervisor:
             stack.enter_context(self._requests)
             if owns_process:
                 logging.getLogger("tenantfair.worker").addFilter(self._keep_for_worker)
+                if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
+                    signal.signal(signal.SIGHUP, lambda *_: self._requests.pass_on(1))
                 for number in self._forwarded:
                     signal.signal(number, self._forward)
                 release_signals(*self._forwarded)
@@ -228,6 +239,7 @@ class Supervisor:
         # In this order, so that the last report of a worker that has ended is read.
         code, now, was_healthy = child.process.poll(), time.monotonic(), child.report.is_healthy
         if child.receive() and child is slot.child:
+            slot.has_loaded = True
             if child.report.is_healthy or was_healthy or now - child.started_at > _VALID_SECONDS:
                 slot.healthy_at = now if child.report.is_healthy else -math.inf
             if child.tables:
@@ -235,6 +247,9 @@ class Supervisor:
             is_pair = self._is_single and not (self._reserve.is_done or self._options["reload"])
             if is_pair and child.report.drain_deadline is not None:
                 self._requests.pass_on(1)  # the two stand for one worker, whose drain ends the command
+            if child.report.awaits_others and not self._must_await_others(child):
+                child.send("others done")
+            self._warn_of_shared_logs(child.report)
             while self._records and code is None and not child.report.is_finished:
                 child.send(self._records.popleft())
         if code is not None:
@@ -247,6 +262,19 @@ class Supervisor:
             what = "holds the GIL past a time limit, a cancellation or FREEZE_TIMEOUT"
             why = f"a task {what}" if cause == "frozen" else "it has not drained in time"
             log.error("process_killed", "Worker process %d is killed: %s", child.pid, why)
+
+    def _must_await_others(self, child: Child) -> bool:
+        """Return whether the command is ending, and only other workers still have runs."""
+        is_ending = self._requests.count == 1 or (self._options["batch"] and not self._requests.count)
+        busy = [each for each in self._children() if any(table.rows() for table in each.tables)]
+        return bool(is_ending and busy and child not in busy)
+
+    def _warn_of_shared_logs(self, report: Report) -> None:
+        if self._has_warned_of_logs or not report.rotating_files:
+            return
+        if len(self._children()) > 1 or report.has_pool or report.counters.get(_ISOLATED):
+            self._has_warned_of_logs = True
+            log.warning("settings_doubtful", _SHARED_LOGS, ", ".join(report.rotating_files))
 
     def _judge(self, slot: _Slot, child: Child, code: int) -> None:
         """Decide what the end of a worker means for its runs, for its slot and for the command."""
@@ -277,7 +305,7 @@ class Supervisor:
             self._stop_with(EXIT_DRAINED if is_harmless else EXIT_UNDRAINED if child.killed_as else code)
         elif child.had_predecessor and not child.has_reported and code not in (EXIT_NO_SCRIPT, EXIT_UNFIT):
             self._back_off(slot, f"{ended} {_BESIDE_PREDECESSOR}")
-        elif slot is self._reserve and code >= 0 and not (child.has_reported or self._options["reload"]):
+        elif slot is self._reserve and code >= 0 and not (slot.has_loaded or self._options["reload"]):
             self._stop_with(code or EXIT_FORCED)
             log.critical("process_unfit", "%s %s", ended, _BESIDE_LENDER)
         elif code == EXIT_DRAINED and not child.has_reported:
@@ -306,7 +334,7 @@ class Supervisor:
                 slot.failures = 0
             if self._tasks_left == 0:
                 self._codes.add(EXIT_UNDRAINED if child.killed_as else EXIT_FORCED)
-            is_unloaded = slot is self._reserve and not child.has_reported
+            is_unloaded = slot is self._reserve and not slot.has_loaded
             self._back_off(slot, f"{ended} {_BESIDE_LENDER}" if is_unloaded else ended)
 
     def _resume_batch(self, slot: _Slot) -> None:
@@ -409,6 +437,7 @@ class Supervisor:
             began_at=self._began_at,
             folder=self._program.folder,
             board=self._board.fileno() if self._board else None,
+            may_await_others=True,
         )
 
     def _back_off(self, slot: _Slot, reason: str) -> None:

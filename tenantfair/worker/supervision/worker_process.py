@@ -24,6 +24,7 @@ from tenantfair.metrics.store import export
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
 from tenantfair.worker.config import logger
 from tenantfair.worker.supervision.children import DUMP_SIGNAL, Report, Role, Work
+from tenantfair.worker.supervision.log_files import rotating_files
 from tenantfair.worker.system import project_metrics
 from tenantfair.worker.system.commands import command_line, given_environment, is_debugged
 from tenantfair.worker.system.exit import STDERR, abort_if_frozen, call_later, exit_now, limit_exit
@@ -47,6 +48,7 @@ class WorkerProcess:
         self._worker: Worker | None = None
         self._environment = given_environment()
         self._sending = threading.Lock()
+        self._others_are_done = threading.Event()
         self._overrides: dict[str, Any] = {}
         if role is not None:
             for descriptor in (role.tables, role.metrics):
@@ -84,6 +86,8 @@ class WorkerProcess:
             _collect_less_often(worker.config.concurrency)
         if isinstance(role := self.role, Work):
             worker.lifecycle = Lifecycle(role.number == 1, role.phase, lambda: self.is_to_be_replaced)
+            if role.may_await_others:
+                worker.lifecycle.await_others = partial(self._await_others, worker)
             worker.tables = _report_of(worker).tables(role.tables)
             program = Program(command_line(), self._environment, role.folder or os.getcwd())
             worker.isolate_with(Launcher(program, preload=role.options["preload"]))
@@ -102,6 +106,15 @@ class WorkerProcess:
             if role and worker.postponed:
                 os.pwrite(role.tables, pickle.dumps(worker.postponed), os.fstat(role.tables).st_size)
             self.report()
+
+    def _await_others(self, worker: Worker) -> None:
+        """Wait for the tasks of the command's other workers. Their own deadlines bound that."""
+        if worker.has_cut_off:  # only the end of this process stops those tasks
+            return
+        self.report(awaits_others=True)
+        while not self._others_are_done.wait(_REPORT_SECONDS):
+            if worker.drain_deadline is not None:
+                worker.drain_deadline = time.monotonic() + worker.config.drain_timeout
 
     def report(self, **overrides: Any) -> None:
         """Send the worker's state to the supervisor, if there is one. `overrides` hold from now on."""
@@ -148,6 +161,8 @@ class WorkerProcess:
                         self.stops = self.stops or 1
                         if self._worker:
                             self._worker.stop_claiming()
+                    case "others done":
+                        self._others_are_done.set()
                     case "replaced" if self._worker:
                         self._worker.lifecycle.is_announcer = False
                     case logging.LogRecord() as record if logger.isEnabledFor(record.levelno):
@@ -155,6 +170,7 @@ class WorkerProcess:
                         call_later(0.0, partial(logger.handle, record))
                 if self._worker:
                     self.report()
+        self._others_are_done.set()
         self.stops = self.stops or 1
         if self._worker:
             self._worker.retire()
@@ -190,5 +206,8 @@ def _report_of(worker: Worker) -> Report:
         wants_reserve=config.part == "lender",
         is_incomplete=worker.is_incomplete,
         is_finished=worker.finished.is_set(),
+        has_pool=config.pool == "processes",
+        # Not before the task frameworks have added their handlers.
+        rotating_files=rotating_files() if worker.is_healthy or worker.finished.is_set() else (),
         phase=worker.lifecycle.phase,
     )

@@ -143,7 +143,7 @@ def on_next_stop(action: Callable[[], object]) -> None:
 
 
 def project_signals() -> list[int]:
-    """Return the signals that are meant for the project. Without a handler, a hang-up ends the command."""
+    """Return the signals that are meant for the project. Without a handler, a hang-up drains the command."""
     handled = [each for each in (signal.SIGHUP, signal.SIGQUIT) if callable(signal.getsignal(each))]
     return [signal.SIGUSR1, signal.SIGUSR2, *handled]
 

@@ -85,3 +85,22 @@ def test_a_task_process_keeps_the_apps_limits_and_sends_a_childs_signals(
     ]
     assert of_children == [[*SET_UP, "worker_process_init", "worker_process_shutdown"]] * processes
     assert [name for name, _, is_child in sent if not is_child] == [*SET_UP, *ONCE]
+
+
+def test_the_end_is_announced_after_the_last_task_of_the_reserve(stage):
+    stage.tenantfair |= {"DEFAULTS": "0.6", "CONCURRENCY": 4}
+    first, last = stage.gate(), stage.gate()
+    stage.enqueue("hold", str(first), count=2)
+    worker = stage.start_worker()
+    until(lambda: len(stage.ledger.events("start")) == 2, "the lender is full")
+    stage.until_started(*stage.enqueue("hold", str(last), tenant="quiet"))
+
+    worker.signal(signal.SIGTERM)
+    first.open()
+    beats = "SELECT max(seen_at) FROM tenantfair_workerstatus HAVING count(*) = 1"
+    seen = until(lambda: stage.query(beats), "the lender has drained")
+    until(lambda: stage.query(beats) != seen, "the reserve reports again")
+    assert announced(stage) == ONCE[:2]
+    last.open()
+
+    assert (worker.exit_code(), announced(stage)) == (0, ONCE)

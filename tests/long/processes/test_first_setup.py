@@ -146,13 +146,25 @@ def test_a_hang_up_reaches_the_projects_handler(stage, start):
     assert worker.exit_code() == 0
 
 
-def test_without_a_handler_a_hang_up_ends_the_command(start):
+def test_without_a_handler_a_hang_up_drains_the_command(stage, start):
     worker = start("signal.signal(signal.SIGHUP, signal.SIG_DFL)\nmain()", ready=True)
+    stage.until_started(*stage.enqueue("hold", str(gate := stage.gate())))
+
+    os.kill(worker.pid, signal.SIGHUP)
+    worker.until_said(" drains")
+    gate.open()
+
+    assert (worker.exit_code(), stage.statuses()) == (0, {"completed": 1})
+
+
+def test_an_ignored_hang_up_stays_ignored(stage, start):
+    worker = start("signal.signal(signal.SIGHUP, signal.SIG_IGN)\nmain()", ready=True)
 
     os.kill(worker.pid, signal.SIGHUP)
 
-    assert worker.exit_code() == -signal.SIGHUP
-    until(lambda: not is_running(worker.worker_pid), "the worker ends")
+    for _ in range(3):
+        stage.until_completed(*stage.enqueue("quick"))
+    assert " drains" not in worker.said()
 
 
 @pytest.mark.parametrize("how", ["sleep", "gil_asleep"])

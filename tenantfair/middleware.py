@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from copy import copy
 from functools import partial
 from typing import Any, cast
@@ -13,6 +14,7 @@ from django.http import Http404, HttpRequest
 from django.http.response import HttpResponseBase
 from django.utils.module_loading import import_string
 
+from tenantfair import commit_callbacks
 from tenantfair.conf import SETTING, get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidTenant
 from tenantfair.execution.sessions.other_connections import on_other_connections
@@ -52,11 +54,11 @@ class TenantMiddleware:
     def __call__(self, request: HttpRequest) -> HttpResponseBase | Awaitable[HttpResponseBase]:
         if self.is_async:
             return self._answer(request)
-        with tenant_from(_RequestTenant(request, self.tenant_of)):
+        with _RequestTenant(request, self.tenant_of).current():
             return self.get_response(request)
 
     async def _answer(self, request: HttpRequest) -> HttpResponseBase:
-        with tenant_from(await sync_to_async(_RequestTenant)(request, self.tenant_of)):
+        with (await sync_to_async(_RequestTenant)(request, self.tenant_of)).current():
             return await cast("Awaitable[HttpResponseBase]", self.get_response(request))
 
 
@@ -66,9 +68,25 @@ class _RequestTenant:
     def __init__(self, request: HttpRequest, tenant_of: Callable[[HttpRequest], object]) -> None:
         self._request, self._tenant_of = request, tenant_of
         self._outer = chosen_tenant()
+        # Read here, because an event loop has other connections than its synchronous code.
+        self._held_by_test = commit_callbacks.held_by_test()
         tenant_id = _valid(tenant_of(request)) or self._outer
+        self._first_attributes = {
+            name: getattr(request, name) for name in ("user", "auth") if hasattr(request, name)
+        }
         # One tuple, because the threads of a request may ask at the same time.
         self._last = self._first = (*self._credentials(), tenant_id)
+
+    @contextmanager
+    def current(self) -> Iterator[None]:
+        """Make the request's tenant current during the block."""
+        with tenant_from(self), commit_callbacks.bound_to(self._after_request, self._held_by_test):
+            yield
+
+    def _after_request(self) -> AbstractContextManager[None]:
+        # If the request has no tenant, that of the test applies.
+        of_test = chosen_tenant()
+        return tenant_from(lambda: self() or of_test)
 
     def __call__(self) -> str | None:
         (user, auth), (last_user, last_auth, tenant_id) = self._credentials(), self._last
@@ -113,7 +131,9 @@ class _RequestTenant:
         if first is None:
             return hasattr(self._request, "auth")  # after `login()`, the account may be yet to come
         request: Any = copy(self._request)
-        request.user, request.auth, _ = self._first
+        for name in ("user", "auth"):
+            vars(request).pop(name, None)
+        vars(request).update(self._first_attributes)
         try:
             with tenant_from(self._outer):
                 return (_valid(self._tenant_of(request)) or self._outer) == first

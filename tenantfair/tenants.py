@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from enum import Enum
+from functools import partial
 from typing import Final, TypeAlias
 from uuid import UUID
 
+from tenantfair import commit_callbacks
 from tenantfair.exceptions import InvalidTenant
 
 __all__ = [
@@ -121,7 +123,8 @@ def validate_scope(tenant_id: object) -> str:
 @contextmanager
 def tenant(tenant_id: TenantKey) -> Iterator[None]:
     """Make `tenant_id` current for enqueues inside the block, in this thread or async task."""
-    with tenant_from(validate_tenant(tenant_id)):
+    scope = partial(tenant_from, validate_tenant(tenant_id))
+    with scope(), commit_callbacks.bound_to(scope):
         yield
 
 
@@ -167,7 +170,20 @@ def run_tenant(tenant_id: str | None) -> Iterator[None]:
     of_run = _of_run.set(tenant_id or TENANTLESS_SCOPE)
     chosen = _current.set(None if _current.get() is None else tenant_id)
     try:
-        yield
+        with callbacks_of_run(tenant_id):
+            yield
     finally:
         _current.reset(chosen)
         _of_run.reset(of_run)
+
+
+def callbacks_of_run(tenant_id: str | None) -> AbstractContextManager[None]:
+    """In a `TestCase`, give a run's tenant to the `on_commit()` callbacks that the block adds."""
+    return commit_callbacks.bound_to(partial(_after_attempt, tenant_id))
+
+
+@contextmanager
+def _after_attempt(tenant_id: str | None) -> Iterator[None]:
+    # It is also chosen, because django-tenants' connection has left the run's schema by now.
+    with run_tenant(tenant_id), tenant_from(tenant_id):
+        yield

@@ -42,7 +42,7 @@ from tenantfair.runs import Abandoned, Failed, Outcome, Retry, RunView, Snoozed,
 from tenantfair.runs.new import Columns, run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff, outcome_name
 from tenantfair.runs.reading import views
-from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
+from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, callbacks_of_run, validate_tenant
 
 logger = logging.getLogger("tenantfair.execution")
 
@@ -352,5 +352,5 @@ def _batches_at(
 def _run(lease: Lease, database: Database) -> Outcome:
     """Run one attempt. In a transaction it gets a savepoint, so that its errors leave the test usable."""
     monitor = LeaseMonitor(expects_other_code=False, backoff=longest_retry_backoff)
-    with kept_usable(database.connection), scopes.restored():
+    with kept_usable(database.connection), scopes.restored(), callbacks_of_run(lease.tenant_id):
         return execute(lease, using=database.alias, worker_id="drain", monitor=monitor, caches=SharedCaches())

@@ -175,3 +175,13 @@ def test_a_lazy_user_is_loaded_with_the_first_answer(tenants_seen):
     user = SimpleLazyObject(lambda: User(pk=1) if current_tenant() == "acme" else AnonymousUser())
     tenants_seen(["acme", "acme"], AnonymousUser(), user)
     assert user.is_authenticated
+
+
+def test_the_function_can_refuse_a_credential_that_the_request_lacked_at_first(tenants_seen):
+    def by_header(request):
+        if hasattr(request, "auth") and request.auth["account"] != "globex":
+            raise PermissionDenied
+        return "globex"
+
+    with pytest.raises(PermissionDenied):
+        tenants_seen(by_header, AnonymousUser(), AnonymousUser(), {"account": "acme"})

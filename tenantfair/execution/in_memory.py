@@ -29,7 +29,7 @@ from tenantfair.execution.results import change, from_lease, task_errors
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Outcome, Retry, Snoozed, Waiting, Yielded
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.runs.outcomes import outcome_name
-from tenantfair.tenants import TENANTLESS
+from tenantfair.tenants import TENANTLESS, callbacks_of_run
 
 _WORKER_ID: Final = "immediate"
 _MOST_ATTEMPTS: Final = 10_000
@@ -149,7 +149,7 @@ def _execute(run: _Run, due: deque[_Run]) -> Outcome:
     run.lease = run.lease._replace(claimed_at=timezone.now(), worker_ids=starts)
     steps = Steps(_Attempt(run), _WORKER_ID, SharedCaches())
     steps.context.run(_following.set, due)
-    with scopes.restored(), ExitStack() as stack:
+    with scopes.restored(), callbacks_of_run(run.lease.tenant_id), ExitStack() as stack:
         for connection in connections.all(initialized_only=True):
             if connection.in_atomic_block:
                 stack.enter_context(kept_usable(connection))

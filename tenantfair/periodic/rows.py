@@ -19,7 +19,10 @@ _MESSAGES: Final = {
     "cron": _("Enter either a cron expression of five fields, such as 0 6 * * *, or an interval."),
     "every": _("Enter whole seconds, 1 or more, or a duration such as 15m, 2h or 7d."),
     "timezone": _("Enter the name of a time zone, such as Europe/Berlin."),
-    "tenant": _("Enter a valid tenant id. Leave it empty only if the project has no tenants."),
+    "tenant": _(
+        "Enter a valid tenant id. Leave it empty only if the project has no tenants. Otherwise, put a"
+        " schedule without a tenant into TENANTFAIR['PERIODIC']."
+    ),
     "args": _("The arguments must be a JSON list and, with the keyword arguments, fit the task."),
     "kwargs": _("The keyword arguments must be a JSON object."),
     "missed": _("Choose what happens to a missed tick."),

@@ -9,9 +9,8 @@ from tenantfair.db import Database
 
 
 def is_read_only(database: Database) -> bool:
-    """Return whether the server refuses this connection's writes, as a standby does."""
-    _, is_imposed = database.one("read_only")
-    return bool(is_imposed)
+    """Return whether the server refuses every role's writes, as a standby does."""
+    return bool(database.value("is_read_only_for_all"))
 
 
 def locking_session(database: Database, scope_key: str, age: timedelta = timedelta(0)) -> str:

@@ -251,6 +251,8 @@ def test_limited_staff_change_the_schedule_of_any_task():
         (~Q(tenant="globex"), 0),
         (Q(tenant="acme") | Q(name="shared"), 0),
         (~Q(tenant=""), 1),
+        (~Q(tenant__in=[""]), 1),
+        (~Q(pk=0), 1),
         (Q(enabled=True), 1),
     ],
 )
@@ -258,3 +260,8 @@ def test_any_filter_that_names_a_tenant_limits_the_tasks(monkeypatch, limit, add
     monkeypatch.setattr(AcmePeriodicTaskAdmin, "get_queryset", lambda *_: PeriodicTask.objects.filter(limit))
     person(*ALL).post(url("add"), TYPED)
     assert PeriodicTask.objects.count() == added
+
+
+def test_the_refusal_of_a_schedule_without_a_tenant_names_the_setting():
+    (message,) = errors_of(person(*ALL).post(url("add"), TYPED | {"tenant": ""}))["tenant"]
+    assert "TENANTFAIR['PERIODIC']" in message

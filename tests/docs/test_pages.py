@@ -103,6 +103,17 @@ def test_a_page_neither_links_to_internals_nor_overwrites_the_readers_settings(p
         assert not any("TENANTFAIR = " in block.text for block in blocks(page))
 
 
+@pytest.mark.parametrize(
+    "page", [*MANUAL, ROOT / "README.md", ROOT / "SECURITY.md"], ids=lambda page: page.name
+)
+def test_every_function_that_a_page_names_exists(page):
+    owners = {name.rpartition(".")[2]: import_module(name) for name in MODULES} | {"context": RunContext}
+    named = re.findall(r"`(?:await |tenantfair\.)?(\w+)\.(\w+)\(", page.read_text(encoding="utf-8"))
+    assert [
+        (owner, name) for owner, name in named if owner in owners and not hasattr(owners[owner], name)
+    ] == []
+
+
 def test_the_contributors_guide_leads_to_every_internal_page() -> None:
     listed = {ROOT / target.partition("#")[0] for target in links(ROOT / "CONTRIBUTING.md")}
     assert set(INTERNALS.glob("*.md")) <= listed

@@ -1,6 +1,7 @@
 """The manual's recipes do what their pages promise."""
 
 import json
+import logging
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +15,7 @@ from django.core.checks import run_checks
 from django.db import transaction
 from django.utils import timezone
 
-from tenantfair import policy, runs
+from tenantfair import policy, runs, task
 from tenantfair.claim import claim_due
 from tenantfair.exceptions import DoNotRetry
 from tenantfair.models import Run
@@ -211,3 +212,26 @@ def test_spread_reports_keep_their_offsets_and_a_second_attempt_adds_none():
     offsets = [(run.wake_at - LONG_AGO).seconds for run in Run.objects.order_by("pk")]
     assert offsets[:2] == offsets[2:]
     assert (len(set(offsets)), max(offsets) < 3600) == (2, True)
+
+
+@task
+def chatter():
+    logging.getLogger("shop").warning("working")
+
+
+def test_a_tasks_own_log_lines_name_its_run(recipes, caplog, monkeypatch):
+    monkeypatch.setattr(caplog.handler, "filters", [sys.modules["shop.logs"].RunFilter()])
+    run_id = chatter.using(tenant="acme").enqueue().id
+    drain()
+    chatter.call()
+    assert [record.run for record in caplog.records if record.name == "shop"] == [run_id, "-"]
+
+
+@pytest.mark.parametrize(
+    ("end", "outcome"), [(None, runs.Completed), (SystemExit(0), runs.Completed), (SystemExit(1), runs.Retry)]
+)
+def test_a_scheduled_command_fails_only_by_its_exit_code(recipes, end, outcome):
+    drain(now="0s")
+    with patch("django.contrib.sessions.backends.db.SessionStore.clear_expired", side_effect=end) as clear:
+        assert type(drain(now="25h")[0]) is outcome
+    assert clear.called

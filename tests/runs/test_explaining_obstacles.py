@@ -144,3 +144,11 @@ def test_a_wait_for_full_workers_names_a_separate_queue():
     report_worker(busy=4)
     add_runs("acme")
     assert "a separate queue" in runs.explain_tenant("acme").advice
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_read_only_role_is_told_to_start_a_worker():
+    add_runs("acme", wake_at=ago(600))
+    with read_only("ROLE CURRENT_USER IN DATABASE"):
+        assert runs.explain_tenant("acme").advice.startswith("Start a worker")
+        assert "read-only" not in stalls()

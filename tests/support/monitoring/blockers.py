@@ -1,7 +1,6 @@
 """States of the database in which no run starts."""
 
 from contextlib import contextmanager
-from unittest.mock import patch
 
 from django.db import connection
 
@@ -9,15 +8,17 @@ from tests.support.db.rows import sessions
 
 
 @contextmanager
-def read_only():
+def read_only(whose="DATABASE"):
     """Connect anew, with writes refused from the start."""
-    options = connection.settings_dict["OPTIONS"]
-    connection.close()
-    try:
-        with patch.dict(options, options=f"{options.get('options', '')} -c default_transaction_read_only=on"):
-            yield
-    finally:
+    alter = f"ALTER {whose} {connection.ops.quote_name(connection.settings_dict['NAME'])}"
+    with sessions() as another:
+        (session := another()).execute(f"{alter} SET default_transaction_read_only = on")
         connection.close()
+        try:
+            yield
+        finally:
+            session.execute(f"{alter} RESET default_transaction_read_only")
+            connection.close()
 
 
 @contextmanager

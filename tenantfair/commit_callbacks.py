@@ -1,0 +1,67 @@
+"""Gives the `on_commit()` callbacks of a `TestCase` the tenant that they have in production.
+
+There, a callback has run by the end of a block that is in no transaction. A test runs it after the block.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, TypeAlias
+
+from django.conf import settings
+from django.db import connections
+
+Scope: TypeAlias = Callable[[], AbstractContextManager[object]]
+
+
+def held_by_test() -> list[Any]:
+    """Return this thread's connections whose only transaction is that of a `TestCase`."""
+    if "django.test" not in sys.modules or not settings.configured:
+        return []
+    return [
+        connection
+        for connection in connections.all(initialized_only=True)
+        if (blocks := getattr(connection, "atomic_blocks", None))
+        and getattr(blocks[-1], "_from_testcase", False)
+    ]
+
+
+@contextmanager
+def bound_to(scope: Scope, held: list[Any] | None = None) -> Iterator[None]:
+    """Have the callbacks that the block leaves to a test run in `scope()`."""
+    counts = {each: len(each.run_on_commit) for each in (held_by_test() if held is None else held)}
+    try:
+        yield
+    finally:
+        for connection, count in counts.items():
+            connection.run_on_commit[count:] = [
+                (savepoints, _bound(callback, scope), *rest)
+                for savepoints, callback, *rest in connection.run_on_commit[count:]
+            ]
+
+
+def _bound(callback: Callable[[], object], scope: Scope) -> Callable[[], object]:
+    # Ours are wake-ups, or were bound by an inner block.
+    return callback if type(callback).__module__.startswith("tenantfair.") else _Bound(callback, scope)
+
+
+class _Bound:
+    """A callback in a scope. A test can still compare it, and read its attributes."""
+
+    def __init__(self, callback: Callable[[], object], scope: Scope) -> None:
+        self._callback, self._scope = callback, scope
+
+    def __call__(self) -> object:
+        with self._scope(), bound_to(self._scope):
+            return self._callback()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(vars(self).get("_callback"), name)
+
+    def __eq__(self, other: object) -> bool:
+        return self._callback == other
+
+    def __hash__(self) -> int:
+        return hash(self._callback)

@@ -1,0 +1,64 @@
+"""An `on_commit()` callback has the same tenant in a `TestCase` as in production."""
+
+from functools import partial
+
+import pytest
+from asgiref.sync import async_to_sync, sync_to_async
+from django.db import transaction
+from django.test import override_settings
+
+from tenantfair import task
+from tenantfair.middleware import TenantMiddleware
+from tenantfair.tenants import current_tenant, tenant
+from tenantfair.testing import drain
+
+seen = []
+
+
+def later(request=None):
+    transaction.on_commit(lambda: seen.append(current_tenant()))
+
+
+@task
+def parent():
+    later()
+
+
+def request(view, call=lambda middleware: middleware):
+    with override_settings(TENANTFAIR={"TENANT_FROM_REQUEST": "builtins.str"}):
+        call(TenantMiddleware(view))("acme")
+
+
+@override_settings(TASKS={"default": {"BACKEND": "tenantfair.immediate.ImmediateBackend"}})
+def at_once():
+    parent.using(tenant="acme").enqueue()
+
+
+WAYS = {
+    "a view": (lambda: request(later), "acme"),
+    "an async view": (lambda: request(sync_to_async(later), async_to_sync), "acme"),
+    "a task": (lambda: (parent.using(tenant="acme").enqueue(), drain()), "acme"),
+    "an immediate task": (at_once, "acme"),
+    "a block in a view": (lambda: request(tenant("globex")(later)), "globex"),
+    "a block in a transaction": (lambda: request(transaction.atomic(tenant("globex")(later))), "acme"),
+    "a transaction around the request": (transaction.atomic(lambda: request(later)), None),
+    "a callback's callback": (lambda: request(lambda _: transaction.on_commit(later)), "acme"),
+}
+
+
+@pytest.mark.parametrize(
+    "commits", [pytest.param(each, marks=pytest.mark.django_db(transaction=each)) for each in (True, False)]
+)
+@pytest.mark.parametrize("way", WAYS)
+def test_the_callback_has_the_tenant_of_the_commit(django_capture_on_commit_callbacks, way, commits):
+    act, expected = WAYS[way]
+    seen.clear()
+    with django_capture_on_commit_callbacks(execute=not commits):
+        act()
+    assert seen == [expected]
+
+
+def test_a_test_still_recognizes_its_callback(db, django_capture_on_commit_callbacks):
+    with django_capture_on_commit_callbacks() as callbacks, tenant("acme"):
+        transaction.on_commit(callback := partial(later, 7))
+    assert (callbacks, callbacks[0].args) == ([callback], (7,))

@@ -155,8 +155,8 @@ class TenantFairBackend(BaseTaskBackend):
         """
         from tenantfair import runs
         from tenantfair.execution.results import change, from_view
-        from tenantfair.runs import hooks
         from tenantfair.runs.new import NewRun
+        from tenantfair.runs.notifying import hooks
 
         self.validate_task(task)
         result = self._queued(task, list(args), dict(kwargs))
@@ -255,7 +255,7 @@ class TenantFairBackend(BaseTaskBackend):
         return Options.of(self.options, self.alias)
 
     def _create(self, new: NewRun) -> Enqueued:
-        from tenantfair.runs.enqueuing import create
+        from tenantfair.runs.enqueuing.creating import create
 
         return create(new, using=self._checked.database)
 

@@ -38,10 +38,11 @@ from tenantfair.models import Run
 from tenantfair.moving import forwarding
 from tenantfair.policy import aside, pause_ends
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import Abandoned, Failed, Outcome, Retry, RunView, Snoozed, Waiting, upkeep
+from tenantfair.runs import Abandoned, Failed, Outcome, Retry, RunView, Snoozed, Waiting
 from tenantfair.runs.new import Columns, run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff, outcome_name
 from tenantfair.runs.reading import views
+from tenantfair.runs.upkeep import passes
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, callbacks_of_run, validate_tenant
 
 logger = logging.getLogger("tenantfair.execution")
@@ -332,7 +333,7 @@ def _batches_at(
             database.execute("fold_counts")
         # Never before the real clock, by which the runs that tasks enqueue are due.
         now = moment if moment is not None and moment > database.now() else None
-        if sum(each.finish(database, now) for each in upkeep.PASSES):
+        if sum(each.finish(database, now) for each in passes.PASSES):
             continue  # a batch may go on now, or a follow-up be late
         batch = claim.claim_due(
             _BATCH, using=database.alias, now=now, allow_in_transaction=True, queues=queues

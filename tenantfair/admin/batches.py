@@ -39,9 +39,9 @@ from tenantfair.db.plans import OneOf, index_scans_only
 from tenantfair.exceptions import BatchClosed, RunBusy, RunNotFound
 from tenantfair.models import Batch, Run
 from tenantfair.models.batches import BATCH_STATE
-from tenantfair.runs.batches import actions as batch_actions
-from tenantfair.runs.bulk import BulkResult, PartialResult
-from tenantfair.runs.searching import LATEST
+from tenantfair.runs.actions import batches as batch_actions
+from tenantfair.runs.actions.bulk import BulkResult, PartialResult
+from tenantfair.runs.reading.searching import LATEST
 
 _STATES: Final = {
     "open": gettext_lazy("open"),

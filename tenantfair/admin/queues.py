@@ -49,7 +49,7 @@ from tenantfair.monitoring.breakdown import Breakdown
 from tenantfair.policy import QueueLimit
 from tenantfair.policy.queues import count_old_workers
 from tenantfair.quantities import MAX_BURST
-from tenantfair.runs.capacity import Capacity, read_capacity
+from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 
 _COUNTED: Final = ("due", "running", "scheduled", "retrying")
 

@@ -18,7 +18,7 @@ from tenantfair.doctor.examination import changed_functions, examine
 from tenantfair.doctor.identities import identities_behind
 from tenantfair.doctor.kinds import MISFITS, UNCLAIMABLE
 from tenantfair.exceptions import SchemaMismatch, TenantFairError
-from tenantfair.runs import serial_keys
+from tenantfair.runs.successors import serial_keys
 from tenantfair.sql import manifest
 
 LOCK_TIMEOUT_MS: Final = 5_000

@@ -9,8 +9,8 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.monitoring import Figures, Thresholds
 from tenantfair.monitoring.findings import stalls
-from tenantfair.runs import blockers
-from tenantfair.runs.capacity import Capacity, read_capacity
+from tenantfair.runs.explanation import blockers
+from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 
 
 class _AllTenants(Figures):

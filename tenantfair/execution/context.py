@@ -38,9 +38,9 @@ from tenantfair.execution import frames
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.ended import Ended, read_end
 from tenantfair.runs import UNSET, Outcome
+from tenantfair.runs.attempts.leases import saved_checkpoint
+from tenantfair.runs.attempts.progress import Meter, checked
 from tenantfair.runs.outcomes import retry_backoff
-from tenantfair.runs.progress import Meter, checked
-from tenantfair.runs.running import saved_checkpoint
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -45,19 +45,10 @@ from tenantfair.execution.sessions import task as sessions
 from tenantfair.execution.sessions import turns
 from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.execution.tracing import traced
-from tenantfair.runs import (
-    Abandoned,
-    Completed,
-    Expired,
-    Failed,
-    Outcome,
-    Released,
-    Retry,
-    Yielded,
-    backlog,
-    hooks,
-)
-from tenantfair.runs.log_facts import about, end_facts, end_line
+from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Yielded
+from tenantfair.runs.enqueuing import backlog
+from tenantfair.runs.notifying import hooks
+from tenantfair.runs.notifying.log_facts import about, end_facts, end_line
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.tenants import set_run_tenant

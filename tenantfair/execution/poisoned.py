@@ -17,8 +17,8 @@ from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.exceptions import RunNotFound, RunPoisoned
 from tenantfair.execution.resolve import UnknownTask, resolve
 from tenantfair.execution.results import change, from_view, task_errors
-from tenantfair.runs import announcing, hooks
-from tenantfair.runs.log_facts import about
+from tenantfair.runs.notifying import announcing, hooks
+from tenantfair.runs.notifying.log_facts import about
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.tenants import run_tenant
 

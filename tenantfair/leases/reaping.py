@@ -22,7 +22,7 @@ from tenantfair.exceptions import DatabasesUnavailable
 from tenantfair.execution.poisoned import report_poisoned
 from tenantfair.leases.expired import DEFAULT_LIMIT, Action, StaleLease, find, oldest, validate_selection
 from tenantfair.policy import DefaultPolicy, get_default
-from tenantfair.runs.sparing import spare_leases
+from tenantfair.runs.attempts.outages import spare_leases
 
 logger = logging.getLogger("tenantfair.leases")
 

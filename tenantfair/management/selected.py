@@ -13,7 +13,7 @@ from tenantfair.core.display import printable, quoted
 from tenantfair.core.task_paths import task_paths
 from tenantfair.management.base import EXIT_USAGE
 from tenantfair.management.output import counted
-from tenantfair.runs.searching import short_name
+from tenantfair.runs.reading.searching import short_name
 from tenantfair.runs.states import Word
 
 _MOST_TASKS: Final = 5

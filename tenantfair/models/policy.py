@@ -140,7 +140,7 @@ class Partition(models.Model):
     moving_from = models.TextField(_("moving from"), null=True)  # noqa: DJ001
     own_pause = models.BooleanField(_("paused after the move"), null=True)
     move_state = models.JSONField(null=True)
-    # The tasks that have harmed a worker's process; see `tenantfair.runs.isolating`.
+    # The tasks that have harmed a worker's process; see `tenantfair.runs.attempts.isolating`.
     isolation = models.JSONField(_("isolation"), null=True)
     created_at = models.DateTimeField(_("created at"), db_default=Now())
     updated_at = models.DateTimeField(_("updated at"), db_default=Now())

@@ -8,7 +8,7 @@ from tenantfair.db import Database
 from tenantfair.moving import forwarding
 from tenantfair.periodic import status
 from tenantfair.periodic.ticker import with_aware_times
-from tenantfair.runs import upkeep
+from tenantfair.runs.upkeep import passes
 from tenantfair.sql import statement
 
 
@@ -24,7 +24,7 @@ def _has_upkeep(database: Database) -> bool:
     [found] = database.in_one_message(look, {})
     # Runs stay aside for as long as their task is paused, and need no worker meanwhile.
     found["has_aside"] = found["has_aside"] and bool(database.rows("resumed_tasks"))
-    return any(found[each.when] for each in upkeep.PASSES)
+    return any(found[each.when] for each in passes.PASSES)
 
 
 def _has_tick(database: Database, soon: timedelta) -> bool:

@@ -28,7 +28,7 @@ from tenantfair.monitoring.trend import Trend
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.policy.inspection import count_own_writes
 from tenantfair.quantities import is_integer, shown
-from tenantfair.runs.capacity import Capacity, read_capacity
+from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 from tenantfair.runs.states import SLICES, database_now
 
 # With up to this many tenants that have unfinished runs, all of them are measured.

@@ -11,8 +11,8 @@ from tenantfair.core.reasons import Cause, Limit, WorkerCause
 from tenantfair.db import Database
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.policy.options import quota_in_force
-from tenantfair.runs.capacity import Capacity
-from tenantfair.runs.key_backlogs import KeyBacklog, read_key_backlogs
+from tenantfair.runs.explanation.capacity import Capacity
+from tenantfair.runs.explanation.key_backlogs import KeyBacklog, read_key_backlogs
 
 Measure = Literal["wait", "backlog", "running"]
 MEASURES: Final[tuple[Measure, ...]] = get_args(Measure)

@@ -14,7 +14,7 @@ from tenantfair.db.plans import pk_in
 from tenantfair.models import Progress, Run
 from tenantfair.monitoring.completions import read_completions
 from tenantfair.monitoring.figures import LIVE_ROWS, Figures, Finished, Running
-from tenantfair.runs.capacity import WorkerLoad
+from tenantfair.runs.explanation.capacity import WorkerLoad
 
 NEVER: Final = timedelta.max
 # An attempt is still moving until it has taken so many times as long as is usual for its task.

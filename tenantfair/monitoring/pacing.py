@@ -9,8 +9,8 @@ from tenantfair.core.reasons import Limit
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.monitoring.loads import Wait, measure
-from tenantfair.runs.capacity import read_capacity
-from tenantfair.runs.explaining import fills_threads
+from tenantfair.runs.explanation.capacity import read_capacity
+from tenantfair.runs.explanation.diagnosis import fills_threads
 from tenantfair.tenants import TENANTLESS_SCOPE
 
 

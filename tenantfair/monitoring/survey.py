@@ -17,7 +17,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run, Schedule, Survey
 from tenantfair.monitoring.backlog import Backlog
 from tenantfair.monitoring.loads import TenantLoad, measure
-from tenantfair.runs.capacity import Capacity
+from tenantfair.runs.explanation.capacity import Capacity
 from tenantfair.runs.states import SLICES, database_now
 
 TENANTS_PER_STEP: Final = 250

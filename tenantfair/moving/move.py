@@ -20,9 +20,9 @@ from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import batches, holds, rows, transfer
 from tenantfair.moving.route import Route, listed
-from tenantfair.runs import follow_ups, serial_keys
-from tenantfair.runs.sparing import spare_leases
+from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED
+from tenantfair.runs.successors import follow_ups, serial_keys
 from tenantfair.tenants import TenantKey, validate_tenant
 
 _POLL_SECONDS: Final = 0.25

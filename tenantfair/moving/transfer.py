@@ -22,7 +22,7 @@ from tenantfair.db import Database, plans, wakeups
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import batches, rows
 from tenantfair.moving.route import Route, state_of, transaction_on
-from tenantfair.runs import unique_keys
+from tenantfair.runs.enqueuing import unique_keys
 from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED, IS_UNCLAIMED, NO_CLAIM, UNFINISHED, ids_in_states
 
 SHIPMENT_SIZE: Final = 200

@@ -19,8 +19,8 @@ from tenantfair import databases
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import RunBusy
 from tenantfair.models import Run
-from tenantfair.runs import unique_keys
-from tenantfair.runs.backlog import Backlogs
+from tenantfair.runs.enqueuing import unique_keys
+from tenantfair.runs.enqueuing.backlog import Backlogs
 from tenantfair.runs.new import Columns
 from tenantfair.sql import statement
 

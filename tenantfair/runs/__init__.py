@@ -6,15 +6,17 @@ A function that takes an id also takes `tenant_id`, and then treats another tena
 """
 
 from tenantfair.core.reasons import Reason
-from tenantfair.runs.batches.actions import cancel_batch, retry_batch
-from tenantfair.runs.batches.creating import enqueue_batch
+from tenantfair.runs.actions.batches import cancel_batch, retry_batch
+from tenantfair.runs.actions.bulk import BulkResult, cancel_many, retry_many
+from tenantfair.runs.actions.removal import RemovalResult, remove_tenant
+from tenantfair.runs.actions.single import cancel, interrupt, retry, signal
+from tenantfair.runs.attempts.finishing import Settlement, finish, settle
+from tenantfair.runs.attempts.leases import checkpoint, heartbeat
 from tenantfair.runs.batches.reading import BatchState, BatchView, batch_runs, get_batch
-from tenantfair.runs.bulk import BulkResult, cancel_many, retry_many
-from tenantfair.runs.enqueuing import enqueue, enqueue_many
-from tenantfair.runs.explaining import explain, explain_tenant, explain_tenants
+from tenantfair.runs.enqueuing.batches import enqueue_batch
+from tenantfair.runs.enqueuing.creating import enqueue, enqueue_many
 from tenantfair.runs.explanation import Explanation
-from tenantfair.runs.finishing import Settlement, finish, settle
-from tenantfair.runs.manage import cancel, interrupt, retry, signal
+from tenantfair.runs.explanation.diagnosis import explain, explain_tenant, explain_tenants
 from tenantfair.runs.new import NewRun
 from tenantfair.runs.outcomes import (
     MAX_SIGNALS,
@@ -31,11 +33,9 @@ from tenantfair.runs.outcomes import (
     Waiting,
     Yielded,
 )
-from tenantfair.runs.pruning import PruneResult, prune
 from tenantfair.runs.reading import RunView, get
-from tenantfair.runs.removal import RemovalResult, remove_tenant
-from tenantfair.runs.running import checkpoint, heartbeat
 from tenantfair.runs.states import STATE_EXPRESSION, State, state_of
+from tenantfair.runs.upkeep.pruning import PruneResult, prune
 from tenantfair.runs.watching import Status, await_, status, wait
 from tenantfair.tenants import TENANTLESS
 

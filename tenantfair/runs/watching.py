@@ -24,14 +24,14 @@ from tenantfair.db import Database
 from tenantfair.exceptions import BatchNotFound, RunNotFound, WaitRefused, WaitTimeout
 from tenantfair.jitter import jittered
 from tenantfair.models import Partition, Run, WorkerStatus
-from tenantfair.runs import progress
+from tenantfair.runs.attempts import progress
 from tenantfair.runs.batches.reading import BatchState
 from tenantfair.runs.batches.reading import read as read_batch
-from tenantfair.runs.capacity import read_capacity
-from tenantfair.runs.explaining import explain
 from tenantfair.runs.explanation import Explanation
+from tenantfair.runs.explanation.capacity import read_capacity
+from tenantfair.runs.explanation.diagnosis import explain
 from tenantfair.runs.outcomes import UNSET
-from tenantfair.runs.owners import Owner, scope_of
+from tenantfair.runs.reading.owners import Owner, scope_of
 from tenantfair.runs.states import AWAITED_EXPRESSION, IS_CLAIMED, STATE_EXPRESSION, Awaited, State
 from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
 

@@ -24,8 +24,8 @@ from tenantfair.db import internals, sqlstates
 from tenantfair.db.deadlines import Deadline
 from tenantfair.db.prepared import uuid_array
 from tenantfair.execution.sessions.task import running
-from tenantfair.runs.log_facts import run_facts
-from tenantfair.runs.sparing import spare_leases
+from tenantfair.runs.attempts.outages import spare_leases
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.sql import statement
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections import WorkerConnections

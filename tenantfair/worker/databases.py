@@ -19,8 +19,8 @@ from tenantfair.jitter import jittered
 from tenantfair.models import Policy
 from tenantfair.policy.aside import Lane
 from tenantfair.policy.boot import settings_digest
-from tenantfair.runs.isolating import suspect_orphans
-from tenantfair.runs.sparing import spare_leases
+from tenantfair.runs.attempts.isolating import suspect_orphans
+from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections import WorkerConnections

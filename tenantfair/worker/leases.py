@@ -17,7 +17,7 @@ from uuid import UUID
 from tenantfair.claim.records import Lease
 from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution import LeaseMonitor
-from tenantfair.runs.isolating import Harm
+from tenantfair.runs.attempts.isolating import Harm
 from tenantfair.worker.availability import Availability
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.freezes import Freezes

@@ -7,8 +7,8 @@ from functools import partial
 
 from tenantfair.claim.records import Lease
 from tenantfair.db import Database
-from tenantfair.runs import isolating
-from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs.attempts import isolating
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections import WorkerConnections
 

@@ -6,7 +6,7 @@ from uuid import UUID
 
 from tenantfair.db import Database
 from tenantfair.monitoring.workers import send_report
-from tenantfair.runs.progress import Report
+from tenantfair.runs.attempts.progress import Report
 from tenantfair.worker.leases import HeldLeases
 
 

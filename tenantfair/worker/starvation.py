@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from tenantfair.db import Database
-from tenantfair.runs.capacity import read_capacity
+from tenantfair.runs.explanation.capacity import read_capacity
 from tenantfair.worker.config import WorkerConfig
 
 

@@ -11,7 +11,7 @@ from tenantfair.claim import claim_due
 from tenantfair.claim.engines import get_engine
 from tenantfair.db import Database
 from tenantfair.models import Run
-from tenantfair.runs import serial_keys
+from tenantfair.runs.successors import serial_keys
 from tenantfair.worker.services.dispatcher import _LARGEST_DEMAND
 from tests.support.db import pgbouncer
 from tests.support.db.rows import connect

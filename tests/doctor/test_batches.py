@@ -7,7 +7,7 @@ from django.db import connection, transaction
 
 from tenantfair import doctor, policy, runs
 from tenantfair.models import Batch
-from tenantfair.runs.pruning import Rounds
+from tenantfair.runs.upkeep.pruning import Rounds
 from tenantfair.testing import drain
 from tests.runs.batches.support import batch_of, facts, names, row
 from tests.support.factories import claim

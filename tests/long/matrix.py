@@ -54,7 +54,7 @@ SLICE = (
     "install/test_two_domains.py",
     "long/processes/test_session_changes.py",
     "periodic/test_schedules.py",
-    "runs/test_enqueuing.py",
+    "runs/enqueuing/test_creating.py",
     "telemetry/test_otel.py",
     "telemetry/test_sentry.py",
     "long/processes/test_failed_attempts.py",

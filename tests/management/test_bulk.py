@@ -10,7 +10,7 @@ from django.core.management import CommandError, call_command
 
 from tenantfair import runs
 from tenantfair.models import AuditEntry, Run
-from tenantfair.runs import bulk
+from tenantfair.runs.actions import bulk
 from tests.support.db.many_databases import down
 from tests.support.factories import LONG_AGO, STATES, claim, policy_in_force, run_in
 from tests.support.tasks import add

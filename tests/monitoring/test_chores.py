@@ -12,7 +12,7 @@ from tenantfair import monitoring, policy, runs
 from tenantfair.db import Database
 from tenantfair.models import Partition, PeriodicTask, Policy, Run
 from tenantfair.periodic import fire_due
-from tenantfair.runs import upkeep
+from tenantfair.runs.upkeep import passes
 from tenantfair.worker import Worker
 from tests.moving.support import enqueue, forward, move
 from tests.support.docs_pages import DOCS, blocks
@@ -41,7 +41,7 @@ def execute(sql):
 
 
 def do_upkeep():
-    for each in upkeep.PASSES:
+    for each in passes.PASSES:
         each.finish(Database("default"))
 
 

@@ -7,7 +7,7 @@ import pytest
 from tenantfair import monitoring, policy, runs
 from tenantfair.models import Run
 from tenantfair.monitoring import Count, figures, prometheus
-from tenantfair.runs import key_backlogs
+from tenantfair.runs.explanation import key_backlogs
 from tests.monitoring.scale.domain import rows_read
 from tests.support.admin_pages import DASHBOARD_URL, page_of, partition_url, partitions_url
 from tests.support.factories import claim, policy_in_force, worker_status

@@ -16,7 +16,8 @@ from tenantfair.exceptions import MoveRefused, RunBusy, RunExists
 from tenantfair.models import Batch, Run
 from tenantfair.moving import MoveResult, batches, forwarding, transfer
 from tenantfair.moving.route import Route
-from tenantfair.runs import NewRun, removal
+from tenantfair.runs import NewRun
+from tenantfair.runs.actions import removal
 from tenantfair.runs.states import IS_UNCLAIMED
 from tenantfair.testing import drain
 from tests.moving.support import (

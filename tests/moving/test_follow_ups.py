@@ -3,9 +3,9 @@
 from django.db import transaction
 
 from tenantfair.db import Database
-from tenantfair.runs import follow_ups
+from tenantfair.runs.successors import follow_ups
 from tests.moving.support import claim, complete, enqueue, ids_on, move, move_until
-from tests.runs.test_follow_ups import request
+from tests.runs.successors.test_follow_ups import request
 
 
 def absorbed():

@@ -79,7 +79,9 @@ def test_a_frozen_run_can_be_read_but_not_changed(east, monkeypatch):
         runs.cancel(run_id)
     assert runs.cancel_many(tenant_id="acme") == runs.BulkResult(matched=1, locked=1)
 
-    monkeypatch.setattr("tenantfair.runs.manage.time", SimpleNamespace(sleep=lambda seconds: forward()))
+    monkeypatch.setattr(
+        "tenantfair.runs.actions.single.time", SimpleNamespace(sleep=lambda seconds: forward())
+    )
     assert runs.cancel(run_id).state == "cancelled"
     assert (ids_on("default"), ids_on(east)) == ([], [])
 

@@ -14,7 +14,7 @@ from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption, StaleVersion
 from tenantfair.models import AuditEntry, Partition, Run
 from tenantfair.policy import pause_ends
-from tenantfair.runs.removal import removal_step
+from tenantfair.runs.actions.removal import removal_step
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
 from tests.policy.support import PAST, claimed, make_run, unchanged

@@ -8,7 +8,7 @@ import pytest
 from django.db import connection
 
 from tenantfair import runs
-from tenantfair.runs.finishing import _statement, write
+from tenantfair.runs.attempts.finishing import _statement, write
 from tenantfair.sql import load
 from tests.support.factories import claimed_lease
 

@@ -18,7 +18,8 @@ from tenantfair.core import payloads
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import RunBusy, RunExists, RunNotActive, StaleClaim
 from tenantfair.models import Partition, Run, Schedule
-from tenantfair.runs import NewRun, finishing
+from tenantfair.runs import NewRun
+from tenantfair.runs.attempts import finishing
 from tenantfair.sql import load
 from tests.spec import serial
 from tests.support.db.rows import Session, assert_exact, result, sessions

@@ -19,7 +19,7 @@ from tenantfair.compat import task
 from tenantfair.exceptions import InvalidRun, InvalidTenant, RunNotFound, WaitRefused, WaitTimeout
 from tenantfair.models import Batch, Progress, Run
 from tenantfair.runs import Status, watching
-from tests.runs.test_follow_ups import ERROR
+from tests.runs.successors.test_follow_ups import ERROR
 from tests.support.db.many_databases import down
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import claim, policy_in_force, run_in

@@ -18,7 +18,7 @@ from tenantfair import runs
 from tenantfair.claim import claim_due
 from tenantfair.db import Database
 from tenantfair.models import Run
-from tenantfair.runs import serial_keys
+from tenantfair.runs.successors import serial_keys
 from tests.support.factories import policy_in_force
 from tests.support.tasks import echo
 

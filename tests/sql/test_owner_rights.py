@@ -8,7 +8,7 @@ from django.db import DatabaseError, connection, transaction
 from tenantfair import runs
 from tenantfair.db import Database, sqlstates
 from tenantfair.models import Run
-from tenantfair.runs import follow_ups
+from tenantfair.runs.successors import follow_ups
 from tenantfair.sql import manifest
 from tests.runs.batches.support import batch_of
 from tests.support.docs_pages import ROOT, code, table

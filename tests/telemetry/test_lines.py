@@ -12,8 +12,8 @@ from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.execution import execute
 from tenantfair.models import Run
-from tenantfair.runs.finishing import write
-from tenantfair.runs.log_facts import end_line
+from tenantfair.runs.attempts.finishing import write
+from tenantfair.runs.notifying.log_facts import end_line
 from tests.install.project import postgresql, run
 from tests.support import tasks
 from tests.support.factories import claimed_lease

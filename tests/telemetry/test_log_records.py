@@ -21,7 +21,7 @@ from tenantfair.execution import AttemptEnded, execute
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.sessions.turns import Turn, Turns
 from tenantfair.models import Run
-from tenantfair.runs import isolating
+from tenantfair.runs.attempts import isolating
 from tenantfair.worker.loop.host import Host
 from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest

@@ -13,7 +13,7 @@ from django.utils import timezone
 from tenantfair import policy, runs
 from tenantfair.exceptions import RunNotFound, WaitTimeout
 from tenantfair.models import Policy, Progress, Run
-from tenantfair.runs.progress import checked
+from tenantfair.runs.attempts.progress import checked
 from tenantfair.worker import Worker, progress
 from tenantfair.worker.progress import ProgressWriter
 from tenantfair.worker.services import reporter

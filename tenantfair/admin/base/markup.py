@@ -21,7 +21,7 @@ from tenantfair.core import display
 from tenantfair.core.display import printable
 from tenantfair.core.reasons import WORDING, Cause
 from tenantfair.policy.aside import is_aside_at
-from tenantfair.runs.searching import SHORT_ID_DIGITS, short_name
+from tenantfair.runs.reading.searching import SHORT_ID_DIGITS, short_name
 
 TENANTLESS_LABEL: Final = gettext_lazy("(tenantless)")
 

@@ -24,7 +24,7 @@ from tenantfair.admin.base.tenant_rows import MOST_MATCHES, Name, TenantRows
 from tenantfair.conf import get_settings, tenant_model
 from tenantfair.core import display
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.runs.searching import SHORT_ID_DIGITS
+from tenantfair.runs.reading.searching import SHORT_ID_DIGITS
 
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.IGNORECASE)
 # No text from the database has this character.

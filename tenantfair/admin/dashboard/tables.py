@@ -26,7 +26,7 @@ from tenantfair.monitoring import Count, Figures, TenantLoad, Wait
 from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS
 from tenantfair.monitoring.findings.failures import last_error
-from tenantfair.runs.searching import ERROR_CLASS, SHORT_ID_DIGITS
+from tenantfair.runs.reading.searching import ERROR_CLASS, SHORT_ID_DIGITS
 
 MAX_ROWS: Final = 8
 MAX_ROWS_PER_CAUSE: Final = 4

@@ -46,10 +46,12 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import BatchClosed, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
 from tenantfair.models import Batch, Run
 from tenantfair.models.runs import FAILED_AT
-from tenantfair.runs import manage, serial_keys, states
-from tenantfair.runs.bulk import PartialResult, all_locked, cancel_batches, change_all
-from tenantfair.runs.selection import not_spared
+from tenantfair.runs import states
+from tenantfair.runs.actions import single
+from tenantfair.runs.actions.bulk import PartialResult, all_locked, cancel_batches, change_all
+from tenantfair.runs.actions.selection import not_spared
 from tenantfair.runs.states import database_now
+from tenantfair.runs.successors import serial_keys
 
 # How many runs one request changes at most, so that it ends within a proxy's timeout.
 RUNS_PER_REQUEST: Final = 50_000
@@ -159,7 +161,7 @@ RETRY: Final = RunAction(
 )
 RUN_NOW: Final = RunAction(
     name="run_now",
-    operation=manage.run_now,
+    operation=single.run_now,
     transition=states.RUN_NOW,
     title=gettext_lazy("Run now"),
     tool=gettext_lazy("Run now"),

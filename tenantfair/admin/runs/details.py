@@ -35,7 +35,7 @@ from tenantfair.admin.runs.attempts import attempt_list
 from tenantfair.core.display import printable
 from tenantfair.db import Database
 from tenantfair.models import Batch, Run
-from tenantfair.runs.progress import last_report
+from tenantfair.runs.attempts.progress import last_report
 
 PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
 

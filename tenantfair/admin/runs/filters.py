@@ -36,7 +36,7 @@ from tenantfair.admin.base.markup import (
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.core.display import printable
 from tenantfair.models import Partition, Run
-from tenantfair.runs.searching import ERROR_CLASS, has_words, is_short, is_task
+from tenantfair.runs.reading.searching import ERROR_CLASS, has_words, is_short, is_task
 from tenantfair.runs.states import IS_CLAIMED, SLICES, is_named, states_named
 
 STATE: Final = "state"

@@ -42,9 +42,9 @@ from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, TASK_PREFIX, TASK_PREFIX_LENGTH
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.figures import LIVE_ROWS
-from tenantfair.runs import serial_keys
-from tenantfair.runs.searching import ERROR_CLASS, HAS_LARGE_ARGUMENTS, TRACEBACK, is_short
+from tenantfair.runs.reading.searching import ERROR_CLASS, HAS_LARGE_ARGUMENTS, TRACEBACK, is_short
 from tenantfair.runs.states import SLICES, State
+from tenantfair.runs.successors import serial_keys
 
 # How many index entries are examined if an index holds more than the wanted rows.
 WINDOW: Final = 5_000

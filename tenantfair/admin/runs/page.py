@@ -51,7 +51,7 @@ from tenantfair.admin.runs.listing import RunChangeList, search
 from tenantfair.admin.runs.signals import signal_url, signal_view
 from tenantfair.core.display import printable
 from tenantfair.models import Run
-from tenantfair.runs.searching import short_name
+from tenantfair.runs.reading.searching import short_name
 from tenantfair.runs.states import STATE_EXPRESSION, WORD_EXPRESSION
 
 # Lists do not load these columns. The claim token authorizes writes to a run, so no page loads it.

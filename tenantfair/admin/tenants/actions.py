@@ -31,7 +31,7 @@ from tenantfair.exceptions import InvalidOption, NotInitialized, StaleVersion, T
 from tenantfair.models import Partition
 from tenantfair.monitoring import origins
 from tenantfair.policy.options import CAP, CONFIGURABLE, CONFIGURED
-from tenantfair.runs.removal import RemovalResult, removal_step, remove_tenant
+from tenantfair.runs.actions.removal import RemovalResult, removal_step, remove_tenant
 from tenantfair.tenants import TENANTLESS
 
 _VERSION_FIELD: Final = "expected_version"

@@ -23,7 +23,7 @@ from tenantfair.contrib.celery.transport import from_any_thread
 from tenantfair.core import payloads
 from tenantfair.core.errors import safe_error_text
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound
-from tenantfair.runs import progress
+from tenantfair.runs.attempts import progress
 
 _GROUP: Final = "group:"
 # What a result can do without, if it would not fit otherwise.

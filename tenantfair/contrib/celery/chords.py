@@ -30,7 +30,7 @@ from tenantfair.contrib.celery.messages import JOIN, OWN_TASKS, Message
 from tenantfair.contrib.celery.transport import with_database
 from tenantfair.core import payloads
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
-from tenantfair.runs.manage import run_now
+from tenantfair.runs.actions.single import run_now
 from tenantfair.runs.new import Preparation
 
 _FIRST_PAUSE: Final = 0.05

@@ -22,7 +22,7 @@ from tenantfair.core import payloads
 from tenantfair.exceptions import DatabasesUnavailable, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import backlog
+from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.states import STATE_EXPRESSION, State
 from tenantfair.tenants import TENANTLESS

@@ -22,8 +22,8 @@ from tenantfair.exceptions import DatabasesUnavailable, RunExists, RunNotFound
 from tenantfair.execution.sessions.other_connections import on_other_connections
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import backlog
-from tenantfair.runs.enqueuing import create
+from tenantfair.runs.enqueuing import backlog
+from tenantfair.runs.enqueuing.creating import create
 from tenantfair.runs.new import Preparation, run_defaults
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, chosen_tenant
 

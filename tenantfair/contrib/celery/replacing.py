@@ -18,7 +18,7 @@ from tenantfair import runs
 from tenantfair.contrib.celery import canvas, current, ends, options, revoking
 from tenantfair.contrib.celery.messages import Message, latest_message
 from tenantfair.exceptions import RunBusy, RunNotActive
-from tenantfair.runs.manage import cancel_unannounced, run_now
+from tenantfair.runs.actions.single import cancel_unannounced, run_now
 
 # The signal that tells a run which has given up from one that was revoked, or cancelled by an operator.
 _GIVEN_UP: Final = "given up"

@@ -29,7 +29,7 @@ from tenantfair.contrib.celery.publishing import default_tenant
 from tenantfair.contrib.celery.tasks import task_named
 from tenantfair.exceptions import RunNotFound
 from tenantfair.models import Run
-from tenantfair.runs import progress
+from tenantfair.runs.attempts import progress
 from tenantfair.runs.new import Preparation, run_defaults
 from tenantfair.runs.states import STATE_EXPRESSION, State
 

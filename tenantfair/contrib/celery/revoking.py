@@ -20,9 +20,9 @@ from tenantfair.contrib.celery.tasks import loaded_app, task_named
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import hooks
-from tenantfair.runs.manage import cancel_unannounced
+from tenantfair.runs.actions.single import cancel_unannounced
 from tenantfair.runs.new import run_defaults
+from tenantfair.runs.notifying import hooks
 from tenantfair.tenants import tenant_from
 
 # The signal that keeps a running task from starting again, after `retry()` or the death of its worker.

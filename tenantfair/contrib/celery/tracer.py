@@ -22,7 +22,8 @@ from kombu.utils.imports import symbol_by_name
 
 from tenantfair.contrib.celery import batches, current
 from tenantfair.contrib.celery.messages import Message
-from tenantfair.runs import backlog, hooks
+from tenantfair.runs.enqueuing import backlog
+from tenantfair.runs.notifying import hooks
 from tenantfair.tenants import run_scope
 
 _MOST_CAUSES: Final = 32

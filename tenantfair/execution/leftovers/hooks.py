@@ -28,7 +28,7 @@ from tenantfair.db.tenant_schemas import with_current_schema
 from tenantfair.execution.leftovers import owners, processes, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
 from tenantfair.execution.sessions.task import running
-from tenantfair.runs.progress import current_meter, with_current_meter
+from tenantfair.runs.attempts.progress import current_meter, with_current_meter
 
 # The position of `env` among the arguments of `Popen`.
 _ENV_POSITION: Final = 10

@@ -22,7 +22,7 @@ from tenantfair.conf import get_settings
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.control import CallControl, TaskInterrupted
 from tenantfair.runs import Outcome, Released, Snoozed
-from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.telemetry.logs import EventLog
 
 log = EventLog(logging.getLogger("tenantfair.worker"))

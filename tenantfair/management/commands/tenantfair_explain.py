@@ -27,7 +27,7 @@ from tenantfair.management.base import (
 )
 from tenantfair.management.output import json_fields
 from tenantfair.monitoring import pacing
-from tenantfair.runs.searching import ids_ending_in, short_id_in
+from tenantfair.runs.reading.searching import ids_ending_in, short_id_in
 from tenantfair.tenants import TENANTLESS_SCOPE
 
 # The fields in the table. The sentence above it states the others.

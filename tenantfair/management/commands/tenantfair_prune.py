@@ -22,7 +22,7 @@ from tenantfair.management.base import (
 )
 from tenantfair.management.values import age, integer
 from tenantfair.quantities import spell_duration
-from tenantfair.runs.pruning import cutoff
+from tenantfair.runs.upkeep.pruning import cutoff
 
 positive: Final = integer(1)
 

@@ -12,7 +12,7 @@ from tenantfair.db import Database
 from tenantfair.monitoring.completions import read_completions
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Problem
-from tenantfair.runs import blockers
+from tenantfair.runs.explanation import blockers
 
 # A task has slowed down if its runs take so many times as long as they did this long ago.
 _SLOWDOWN: Final = 3

@@ -11,8 +11,8 @@ from tenantfair.models.runs import FINISHED_IN_UTC, Run
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.failures import of_runs
 from tenantfair.monitoring.findings.records import Problem, Thresholds
-from tenantfair.runs.expiring import HAS_EXPIRED
 from tenantfair.runs.states import SLICES
+from tenantfair.runs.upkeep.expiring import HAS_EXPIRED
 
 # How many cancelled runs are examined in each of two indexes.
 _EXAMINED: Final = 500

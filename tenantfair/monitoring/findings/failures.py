@@ -28,8 +28,8 @@ from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.culprits import majority
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
 from tenantfair.monitoring.retries import read_repeating, read_restarts
-from tenantfair.runs import serial_keys
 from tenantfair.runs.states import SLICES, database_now
+from tenantfair.runs.successors import serial_keys
 
 # How many runs a rule examines.
 EXAMINED: Final = 200

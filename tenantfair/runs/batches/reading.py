@@ -19,8 +19,8 @@ from tenantfair.models import Batch, Run
 from tenantfair.models.batches import BATCH_STATE
 from tenantfair.quantities import shown
 from tenantfair.runs.outcomes import UNSET
-from tenantfair.runs.owners import Owner, owned_by
 from tenantfair.runs.reading import RunView, views
+from tenantfair.runs.reading.owners import Owner, owned_by
 from tenantfair.runs.states import STATE_EXPRESSION, State
 
 BatchState = Literal["open", "completed", "failed", "cancelled"]

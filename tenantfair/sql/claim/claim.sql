@@ -34,7 +34,7 @@ SELECT
     (run).batch_id,
     (run).key_held_since,
     CASE WHEN (run).wait_until <= (run).claimed_at
-        -- The time is _TIMED_OUT of runs/manage.py.
+        -- The time is _TIMED_OUT of runs/actions/single.py.
         THEN (run).wait_until = '1970-01-01 00:00:00.000001+00' OR (run).pending_signals = '[]'
         ELSE false
     END AS has_waited_out,

@@ -21,7 +21,7 @@ from typing import Final
 
 from tenantfair.execution import leftovers
 from tenantfair.execution.interrupting import in_thread
-from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.loop.attempt import Conclude, LoopAttempt
 from tenantfair.worker.loop.shared import SharedLoop

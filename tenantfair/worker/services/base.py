@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import ClassVar
 
-from tenantfair.runs import announcing, hooks
+from tenantfair.runs.notifying import announcing, hooks
 from tenantfair.telemetry import otel
 from tenantfair.worker.context import Context
 from tenantfair.worker.shared_connection import SharedConnection

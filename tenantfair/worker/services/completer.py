@@ -26,7 +26,7 @@ from tenantfair.db import sqlstates
 from tenantfair.metrics.families import DURATION
 from tenantfair.metrics.store import observe
 from tenantfair.runs import Outcome, Released
-from tenantfair.runs.log_facts import end_facts, end_line, run_facts
+from tenantfair.runs.notifying.log_facts import end_facts, end_line, run_facts
 from tenantfair.runs.outcomes import outcome_name
 from tenantfair.worker.config import logger
 from tenantfair.worker.context import Context

@@ -15,7 +15,7 @@ from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.resolve import find_task
 from tenantfair.execution.sessions import pools
 from tenantfair.execution.sessions.store import IdleSessions
-from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.loop.host import Host

@@ -41,7 +41,7 @@ from tenantfair.jitter import jittered
 from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.policy import aside
-from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.worker import losses
 from tenantfair.worker.availability import DISPATCHER, read_only_error
 from tenantfair.worker.config import logger

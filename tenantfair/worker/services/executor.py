@@ -33,7 +33,7 @@ from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.execution.sessions.turns import Turns
 from tenantfair.runs import Failed, Outcome, Retry
-from tenantfair.runs.log_facts import about, run_facts
+from tenantfair.runs.notifying.log_facts import about, run_facts
 from tenantfair.telemetry.failures import report_failure
 from tenantfair.worker.config import WorkerConfig, logger, worker_log
 from tenantfair.worker.leases import HeldLease

@@ -21,8 +21,8 @@ from django.db import Error
 
 from tenantfair import claim, metrics, policy
 from tenantfair.jitter import jittered
-from tenantfair.runs import serial_keys
-from tenantfair.runs.running import extend
+from tenantfair.runs.attempts.leases import extend
+from tenantfair.runs.successors import serial_keys
 from tenantfair.worker import losses
 from tenantfair.worker.availability import HEARTBEAT
 from tenantfair.worker.context import Context

@@ -28,7 +28,7 @@ from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
 from tenantfair.periodic.ticker import with_aware_times
 from tenantfair.policy import aside
-from tenantfair.runs import pruning, upkeep
+from tenantfair.runs.upkeep import passes, pruning
 from tenantfair.sql import statement
 from tenantfair.worker.availability import read_only_error
 from tenantfair.worker.connections import WorkerConnections
@@ -113,7 +113,7 @@ class Maintenance(Service):
         self._jobs = [
             self._entries_job,
             self._rows_job,
-            *map(self._upkeep_job, upkeep.PASSES),
+            *map(self._upkeep_job, passes.PASSES),
             Job("Pausing tasks", _InSteps(lambda: aside.set_aside_behind(database, lanes))),
             Job("Forwarding runs", self._forwarder.step),
             self._prune_job,
@@ -183,7 +183,7 @@ class Maintenance(Service):
     # In a worker that ends when idle
 
     def _step_until_idle(self) -> None:
-        for each in upkeep.PASSES:
+        for each in passes.PASSES:
             self._attempt(Job(each.title, partial(each.finish, self.context.database)))
         self._attempt(self._sweep_job)
         if self._has_caught_up:
@@ -225,7 +225,7 @@ class Maintenance(Service):
 
     # Jobs
 
-    def _upkeep_job(self, work: upkeep.Pass) -> Job:
+    def _upkeep_job(self, work: passes.Pass) -> Job:
         begin = partial(work.batches, self.context.database, None)
         return Job(work.title, _InSteps(lambda: begin() if self._found.get(work.when) else ()))
 

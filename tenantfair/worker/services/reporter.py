@@ -27,7 +27,7 @@ from tenantfair.models.monitoring import REPORT_INTERVAL
 from tenantfair.monitoring import activity, workers
 from tenantfair.monitoring.findings import connections
 from tenantfair.policy.boot import settings_digest
-from tenantfair.runs.sparing import spare_leases
+from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.worker import starvation
 from tenantfair.worker.context import Context
 from tenantfair.worker.progress import ProgressWriter

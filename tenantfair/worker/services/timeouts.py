@@ -32,7 +32,7 @@ from tenantfair.execution.execute import fail_attempt
 from tenantfair.execution.interrupting import in_thread, interrupt, interrupt_softly
 from tenantfair.execution.sessions import task as sessions
 from tenantfair.runs import Failed, Outcome, Released, Retry
-from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease

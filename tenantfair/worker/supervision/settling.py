@@ -20,7 +20,7 @@ from tenantfair.execution.execute import fail_attempt
 from tenantfair.models import Run
 from tenantfair.monitoring import activity
 from tenantfair.runs import Outcome, Released
-from tenantfair.runs.isolating import Harm
+from tenantfair.runs.attempts.isolating import Harm
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases

@@ -18,8 +18,8 @@ from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.metrics import store
 from tenantfair.runs import Crashed, Outcome, Released
-from tenantfair.runs.log_facts import run_facts
-from tenantfair.runs.progress import Report
+from tenantfair.runs.attempts.progress import Report
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.system.signals import describe_exit

@@ -34,7 +34,7 @@ from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.task import TaskSessions, running
 from tenantfair.metrics import store
 from tenantfair.runs import Outcome
-from tenantfair.runs.progress import Report
+from tenantfair.runs.attempts.progress import Report
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.system.memory import resident_bytes
 from tenantfair.worker.system.signals import StopRequests

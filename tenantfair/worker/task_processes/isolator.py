@@ -14,8 +14,10 @@ from tenantfair.core.task_options import options_of
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import UnknownTask
 from tenantfair.execution.resolve import find_task
-from tenantfair.runs import Abandoned, Crashed, Outcome, Released, hooks, isolating
-from tenantfair.runs.log_facts import run_facts
+from tenantfair.runs import Abandoned, Crashed, Outcome, Released
+from tenantfair.runs.attempts import isolating
+from tenantfair.runs.notifying import hooks
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.tenants import run_tenant
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.context import Context

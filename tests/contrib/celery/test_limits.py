@@ -67,7 +67,7 @@ def test_a_task_replaces_itself_at_the_quota(how, expected, any_backend):  # noq
 
 
 def test_a_replacement_beyond_the_quotas_margin_is_refused_whole(any_backend, monkeypatch):  # noqa: F811
-    monkeypatch.setattr("tenantfair.runs.backlog._SMALLEST_MARGIN", 5)
+    monkeypatch.setattr("tenantfair.runs.enqueuing.backlog._SMALLEST_MARGIN", 5)
     result = stored.become.delay("group", *"abcdef")
     fill_quota()
     drain(now=LATER)

@@ -9,7 +9,7 @@ from celery.exceptions import ChordError
 
 from tenantfair import runs
 from tenantfair.models import Batch, Run
-from tenantfair.runs.pruning import Rounds
+from tenantfair.runs.upkeep.pruning import Rounds
 from tenantfair.testing import drain
 from tests.contrib.celery import stored
 from tests.contrib.celery.stored import broken, echo, fragile, stored_project, total  # noqa: F401

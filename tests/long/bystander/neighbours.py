@@ -12,7 +12,7 @@ from django.utils import timezone
 from tenantfair import policy, runs
 from tenantfair.db import Database
 from tenantfair.models import PeriodicTask, Run
-from tenantfair.runs.expiring import expire_in_batches
+from tenantfair.runs.upkeep.expiring import expire_in_batches
 from tests.long.bystander.tasks import debounced, misbehave, overrun, pausable, watched, work
 from tests.support.db.rows import result
 from tests.support.db.threads import in_django_thread

@@ -12,7 +12,7 @@ from tenantfair.compat import task
 from tenantfair.db import Database
 from tenantfair.periodic import fan_out
 from tenantfair.periodic.ticker import Ticker
-from tenantfair.runs import unique_keys
+from tenantfair.runs.enqueuing import unique_keys
 from tests.long.processes import ledger
 
 

@@ -15,7 +15,7 @@ from tenantfair.admin.runs import listing
 from tenantfair.models import Run
 from tenantfair.monitoring import activity, breakdown, figures, retries, wanted
 from tenantfair.policy import similar
-from tenantfair.runs import explaining
+from tenantfair.runs.explanation import diagnosis
 from tests.monitoring.scale.domain import GrowingDomain, rows_read
 from tests.monitoring.scale.readers import readers
 
@@ -38,7 +38,7 @@ def bounds(monkeypatch):
             monkeypatch.setattr(module, "LATEST_FAILURES", 20)
         monkeypatch.setattr(wanted, "TENANTS", 30)
         monkeypatch.setattr(similar, "NEIGHBOURS", 50)
-        monkeypatch.setattr(explaining, "AHEAD_LIMIT", 200)
+        monkeypatch.setattr(diagnosis, "AHEAD_LIMIT", 200)
         for page in admin.site._registry.values():
             monkeypatch.setattr(page, "list_per_page", 10)
 

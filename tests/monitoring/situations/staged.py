@@ -11,7 +11,7 @@ from tenantfair.exceptions import BacklogFull
 from tenantfair.models import AuditEntry, Batch, Progress, Run, WorkerStatus
 from tenantfair.monitoring import activity
 from tenantfair.periodic import fire_due
-from tenantfair.runs.expiring import expire_in_batches
+from tenantfair.runs.upkeep.expiring import expire_in_batches
 from tenantfair.testing import drain
 from tests.contrib.celery import project
 from tests.monitoring.situations.table import DAY, MINUTE, OTHERS, RARE, TASK, customers

@@ -16,8 +16,9 @@ from tenantfair.claim import claim_due
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import BatchClosed
 from tenantfair.models import AuditEntry, Batch, Run
-from tenantfair.runs import BulkResult, Completed, Retry, Snoozed, expiring
+from tenantfair.runs import BulkResult, Completed, Retry, Snoozed
 from tenantfair.runs.batches import marking
+from tenantfair.runs.upkeep import expiring
 from tenantfair.testing import drain
 from tests.runs.batches.support import ERROR, batch_of, facts, named, names, row
 from tests.support.db.rows import FINISH_ALL, in_background, put_into, result, script, until_blocked

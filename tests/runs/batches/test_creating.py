@@ -13,7 +13,7 @@ from tenantfair.backend import for_tenant
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunExists
 from tenantfair.models import Batch, Run
 from tenantfair.runs import NewRun
-from tenantfair.runs.batches import creating
+from tenantfair.runs.enqueuing import batches
 from tenantfair.runs.new import Columns
 from tests.runs.batches.support import batch_of, facts, named, names
 from tests.support.tasks import echo
@@ -36,7 +36,7 @@ WRONG_RUNS = {
 
 @pytest.fixture(autouse=True)
 def _small_chunks(monkeypatch):
-    monkeypatch.setattr(creating, "_CHUNK_ROWS", 2)
+    monkeypatch.setattr(batches, "_CHUNK_ROWS", 2)
 
 
 @pytest.mark.parametrize("wrong", WRONG_RUNS)
@@ -137,7 +137,7 @@ def test_a_generator_that_raises_or_a_rollback_leaves_nothing():
 
 @pytest.mark.slow
 def test_only_a_few_chunks_of_a_generator_are_in_memory(monkeypatch):
-    monkeypatch.setattr(creating, "_CHUNK_ROWS", 10)
+    monkeypatch.setattr(batches, "_CHUNK_ROWS", 10)
     kinds = (NewRun, Columns, type(for_tenant(echo, "acme")))
     alive = []
 

@@ -10,10 +10,10 @@ from tenantfair.db import Database
 from tenantfair.exceptions import BatchClosed, BatchPruned
 from tenantfair.models import Batch, Run
 from tenantfair.runs import NewRun, PruneResult
-from tenantfair.runs.pruning import Deletion, Rounds
+from tenantfair.runs.upkeep.pruning import Deletion, Rounds
 from tenantfair.testing import drain
 from tests.runs.batches.support import BROKEN, batch_of, collect, facts, fragile, named, names, row
-from tests.runs.test_pruning import DAY, finish_many, round_of
+from tests.runs.upkeep.test_pruning import DAY, finish_many, round_of
 from tests.support.db.threads import in_django_thread
 from tests.support.factories import LONG_AGO, claim
 

@@ -4,7 +4,7 @@ import pytest
 
 from tenantfair import runs
 from tenantfair.models import Batch, Run
-from tenantfair.runs import removal
+from tenantfair.runs.actions import removal
 from tenantfair.testing import drain
 from tests.runs.batches.support import batch_of, facts, names
 from tests.support.factories import claim

@@ -14,7 +14,8 @@ from django.db import connection
 from psycopg.types.json import Jsonb
 
 from tenantfair.db import Database
-from tenantfair.runs import Explanation, explaining
+from tenantfair.runs import Explanation
+from tenantfair.runs.explanation import diagnosis
 from tests.support.claims import LEASE, ClaimDomain
 from tests.support.monitoring.worker_rows import report_worker
 from tests.support.randomized.history import DEMANDS, MAX_ATTEMPTS, History
@@ -90,7 +91,7 @@ class Trial(TrialClaims):
         # Without a worker for the queue: the one that an operator would start.
         missing = [run.queue_name] if workers else None
         self.queues = self.chance.choice(self.serving)[0] if self.serving else missing
-        self.found: Explanation = explaining.explain_run_at(self.now, run.run_id, Database("default"))
+        self.found: Explanation = diagnosis.explain_run_at(self.now, run.run_id, Database("default"))
         history.log.append(f"{run} with workers {workers}: {self.found!r}")
 
     def choose_run(self) -> Any:
@@ -177,7 +178,7 @@ class Trial(TrialClaims):
         own = [self.due_since(each) for each in self.runs if each.scope_key == run.scope_key and each != run]
         since = self.due_since(run)
         if since and all(since < other for other in own if other):
-            tenant = explaining.explain_tenant_at(self.now, run.scope_key, Database("default"))
+            tenant = diagnosis.explain_tenant_at(self.now, run.scope_key, Database("default"))
             reason = self.worker_cause() if self.found.reason == "behind_own_runs" else self.found.reason
             assert (tenant.run_id, tenant.reason, tenant.running) == (run.run_id, reason, self.found.running)
 

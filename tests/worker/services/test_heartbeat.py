@@ -11,7 +11,7 @@ from django.db import OperationalError
 
 from tenantfair import metrics, runs
 from tenantfair.models import Run
-from tenantfair.runs.running import extend
+from tenantfair.runs.attempts.leases import extend
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.heartbeat import Heartbeat

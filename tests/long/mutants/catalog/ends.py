@@ -2,7 +2,7 @@
 
 from tests.long.mutants.mutant import Mutant, PythonFunction, SqlFunction
 
-ENDS = "runs/test_ends.py::"
+ENDS = "runs/successors/test_ends.py::"
 EACH_KIND = f"{ENDS}test_each_kind_of_end_is_told_once_and_truthfully"
 
 MUTANTS = (
@@ -45,7 +45,7 @@ MUTANTS = (
     Mutant(
         "end-spared",
         "A bulk cancel spares the runs of on_end tasks.",
-        PythonFunction("tenantfair.runs.selection.not_spared", "Q(followed_end__isnull=True)", "Q()"),
+        PythonFunction("tenantfair.runs.actions.selection.not_spared", "Q(followed_end__isnull=True)", "Q()"),
         f"{ENDS}test_a_bulk_cancel_spares_it_unless_it_names_the_task",
     ),
     Mutant(

@@ -7,19 +7,19 @@ MUTANTS = (
         "explain-admitted",
         "A cap or a rate is not the reason why an admitted run waits.",
         SqlFunction("tenantfair_holding_limit", "AND p_run.tenant_admitted_at IS NULL", ""),
-        "runs/test_explaining.py::test_a_run_that_was_given_back_keeps_its_slot_and_is_not_held_by_the_cap",
+        "runs/explanation/test_diagnosis.py::test_a_run_that_was_given_back_keeps_its_slot_and_is_not_held_by_the_cap",
     ),
     Mutant(
         "explain-ahead",
         "The runs ahead are counted beyond the tenant's free slots.",
         SqlFunction("tenantfair_runs_ahead", "p_tenant.max_active := 2147483647;", ""),
-        "runs/test_explaining.py::test_runs_ahead_go_by_priority_and_are_counted_to_a_limit",
+        "runs/explanation/test_diagnosis.py::test_runs_ahead_go_by_priority_and_are_counted_to_a_limit",
     ),
     Mutant(
         "explain-borrower",
         "A borrower is promised no bound.",
         SqlFunction("tenantfair_starts_before", ">= v_owner.weight", "> v_owner.weight"),
-        "runs/test_explaining.py::test_the_bound_counts_weights_and_is_given_only_where_it_holds",
+        "runs/explanation/test_diagnosis.py::test_the_bound_counts_weights_and_is_given_only_where_it_holds",
     ),
     Mutant(
         "explain-limited-staff",

@@ -36,7 +36,7 @@ MUTANTS = (
     Mutant(
         "manual-release",
         "With manual recovery a run that has begun is not given back.",
-        PythonFunction("tenantfair.runs.finishing._withheld", "or each.interrupted", ""),
+        PythonFunction("tenantfair.runs.attempts.finishing._withheld", "or each.interrupted", ""),
         "leases/test_manual.py::test_the_other_outcomes_of_the_batch_are_stored",
     ),
 )

@@ -20,7 +20,7 @@ MUTANTS = (
     Mutant(
         "move-frozen",
         "A copy that is being handed over does not change.",
-        PythonFunction("tenantfair.runs.manage._locked", "run.moving_to is not None", "False"),
+        PythonFunction("tenantfair.runs.actions.single._locked", "run.moving_to is not None", "False"),
         "moving/test_transfer.py::test_a_run_on_both_sides_is_changed_and_read_on_the_target",
     ),
     Mutant(
@@ -38,7 +38,9 @@ MUTANTS = (
     Mutant(
         "move-map-first",
         "A run that is enqueued ahead of its tenant's move does not start there.",
-        PythonFunction("tenantfair.runs.arrivals.Arrival.writing", "not self._elsewhere", "True"),
+        PythonFunction(
+            "tenantfair.runs.enqueuing.moved_tenants.Arrival.writing", "not self._elsewhere", "True"
+        ),
         "moving/test_any_order.py::test_a_key_that_is_enqueued_in_a_transaction_gets_a_start_after_its_commit",
     ),
     Mutant(
@@ -50,7 +52,9 @@ MUTANTS = (
     Mutant(
         "move-run-id",
         "A run id is looked up on the databases that the tenant has left.",
-        PythonFunction("tenantfair.runs.arrivals.Arrival._require_unused", "raise RunExists(used)", "pass"),
+        PythonFunction(
+            "tenantfair.runs.enqueuing.moved_tenants.Arrival._require_unused", "raise RunExists(used)", "pass"
+        ),
         "moving/test_roles.py::test_the_web_role_enqueues_reads_and_acts_on_many_runs",
     ),
     Mutant(

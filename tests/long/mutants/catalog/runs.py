@@ -7,49 +7,51 @@ MUTANTS = (
         "fence-complete",
         "A completion needs the run's current claim token.",
         SqlStatement("complete_runs", "IS NOT DISTINCT FROM outcome.claim_token", "IS NOT NULL", times=2),
-        "runs/test_fences.py::test_a_lost_fence_has_no_effect[complete-stolen]",
+        "runs/attempts/test_fences.py::test_a_lost_fence_has_no_effect[complete-stolen]",
     ),
     Mutant(
         "fence-outcome",
         "Every other outcome needs the run's current claim token.",
         SqlStatement("finish_runs", "= outcome.claim_token", "IS NOT NULL", times=2),
-        "runs/test_fences.py::test_a_lost_fence_has_no_effect[retry-stolen]",
+        "runs/attempts/test_fences.py::test_a_lost_fence_has_no_effect[retry-stolen]",
     ),
     Mutant(
         "fence-last-resort",
         "The write that replaces a refused outcome needs the claim token too.",
         SqlStatement("fail_run", "= %(claim_token)s::uuid", "IS NOT NULL", times=2),
-        "runs/test_finishing.py::test_the_last_resort_is_fenced_too",
+        "runs/attempts/test_finishing.py::test_the_last_resort_is_fenced_too",
     ),
     Mutant(
         "fence-checkpoint",
         "A checkpoint needs the run's current claim token.",
         SqlStatement("checkpoint_run", "= %(claim_token)s::uuid", "IS NOT NULL"),
-        "runs/test_fences.py::test_a_lost_fence_has_no_effect[checkpoint-stolen]",
+        "runs/attempts/test_fences.py::test_a_lost_fence_has_no_effect[checkpoint-stolen]",
     ),
     Mutant(
         "fence-state",
         "An outcome that saves state needs the current checkpoint number.",
-        PythonFunction("tenantfair.runs.finishing._row", "lease.checkpoint_seq if saves else None", "None"),
-        "runs/test_fences.py::test_saved_state_is_fenced_by_its_number_too",
+        PythonFunction(
+            "tenantfair.runs.attempts.finishing._row", "lease.checkpoint_seq if saves else None", "None"
+        ),
+        "runs/attempts/test_fences.py::test_saved_state_is_fenced_by_its_number_too",
     ),
     Mutant(
         "fence-heartbeat",
         "A heartbeat needs the run's current claim token.",
         SqlStatement("heartbeat_leases", "= held.claim_token", "IS NOT NULL", times=2),
-        "runs/test_fences.py::test_a_lost_fence_has_no_effect[heartbeat-stolen]",
+        "runs/attempts/test_fences.py::test_a_lost_fence_has_no_effect[heartbeat-stolen]",
     ),
     Mutant(
         "retry-limit",
         "A run fails once it has used up its retries.",
         SqlStatement("finish_runs", "run.failures >= run.retry_limit", "run.failures > run.retry_limit"),
-        "runs/test_finishing.py::test_a_retry_past_the_limit_fails",
+        "runs/attempts/test_finishing.py::test_a_retry_past_the_limit_fails",
     ),
     Mutant(
         "crash-counts",
         "A crash keeps its start counted, so that the run is poisoned in the end.",
         SqlStatement("finish_runs", "held.step IN ('released', 'crashed')", "held.step = 'released'"),
-        "runs/test_isolating.py::test_a_crash_keeps_the_start_frees_the_slot_and_leads_to_poison",
+        "runs/attempts/test_isolating.py::test_a_crash_keeps_the_start_frees_the_slot_and_leads_to_poison",
     ),
     Mutant(
         "mark-renewed",
@@ -57,13 +59,13 @@ MUTANTS = (
         SqlStatement(
             "clear_mark", "<= to_jsonb(%(claimed_at)s::float8)", "<> to_jsonb(%(claimed_at)s::float8)"
         ),
-        "runs/test_isolating.py::test_a_mark_that_was_renewed_since_the_claim_stays",
+        "runs/attempts/test_isolating.py::test_a_mark_that_was_renewed_since_the_claim_stays",
     ),
     Mutant(
         "early-signal",
         "A run does not wait for a signal that it already has.",
         SqlStatement("finish_runs", "jsonb_array_length(run.pending_signals) > outcome.consumed", "false"),
-        "runs/test_finishing.py::test_a_wait_with_a_signal_left_is_queued_at_once",
+        "runs/attempts/test_finishing.py::test_a_wait_with_a_signal_left_is_queued_at_once",
     ),
     Mutant(
         "confirm-waits",
@@ -131,24 +133,24 @@ MUTANTS = (
         "quota-own-runs",
         "A backlog includes the runs of the transaction that enqueues.",
         SqlFunction("tenantfair_backlogs", "+ tenantfair_own_delta(scope)", ""),
-        "runs/test_backlog.py::test_the_count_follows_savepoints_cancels_and_folds",
+        "runs/enqueuing/test_backlog.py::test_the_count_follows_savepoints_cancels_and_folds",
     ),
     Mutant(
         "quota-running-total",
         "The check of a quota reads no more in a long transaction.",
         SqlFunction("tenantfair_own_delta", "IF v_newest IS NOT NULL THEN", "IF false THEN"),
-        "runs/test_backlog.py::test_the_check_reads_no_more_in_a_long_transaction[one tenant]",
+        "runs/enqueuing/test_backlog.py::test_the_check_reads_no_more_in_a_long_transaction[one tenant]",
     ),
     Mutant(
         "expiry-token",
         "A run that is claimed too late uses no token.",
         SqlFunction("tenantfair_pick_runs", "IF v_run.is_late THEN", "IF false THEN"),
-        "runs/test_expiring.py::test_a_claim_that_comes_before_the_sweep_spends_no_token_and_is_certified[acme]",
+        "runs/upkeep/test_expiring.py::test_a_claim_that_comes_before_the_sweep_spends_no_token_and_is_certified[acme]",
     ),
     Mutant(
         "debounce-during-call",
         "A debounced enqueue that commits during the call gives one more call.",
         SqlFunction("tenantfair_absorb", "given.debounce_key IS NOT NULL OR", "false OR"),
-        "runs/test_debounce.py::test_enqueues_during_the_call_wait_as_one_record_and_give_one_more_call[Completed]",
+        "runs/enqueuing/test_debounce.py::test_enqueues_during_the_call_wait_as_one_record_and_give_one_more_call[Completed]",
     ),
 )

@@ -2,7 +2,7 @@
 
 from tests.long.mutants.mutant import Mutant, SqlFunction
 
-KEYS = "runs/test_serial_keys.py::"
+KEYS = "runs/successors/test_serial_keys.py::"
 
 MUTANTS = (
     Mutant(

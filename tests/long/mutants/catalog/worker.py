@@ -45,7 +45,7 @@ MUTANTS = (
         "outage-spares-once",
         "Workers that start often spare a dead worker's lease only once.",
         SqlStatement("spare_leases", "greatest(leases_spared_up_to, ", "greatest("),
-        "runs/test_sparing.py::test_a_lease_is_spared_once_however_often_workers_start[70]",
+        "runs/attempts/test_outages.py::test_a_lease_is_spared_once_however_often_workers_start[70]",
     ),
     Mutant(
         "newest-limits",

@@ -1,7 +1,7 @@
 """Workers prune the runs that are completed or cancelled. The rules of delivery miss a failed one."""
 
 from tenantfair.models import Batch, Run
-from tenantfair.runs.pruning import HAS_NO_RUNS
+from tenantfair.runs.upkeep.pruning import HAS_NO_RUNS
 from tests.long.soak import record
 from tests.long.soak.tenants import ALIASES
 

@@ -1,0 +1,1 @@
+"""Cancels, retries, signals and removes. None of this needs a lease."""

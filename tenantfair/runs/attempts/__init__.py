@@ -1,0 +1,1 @@
+"""What a worker writes about an attempt while it holds the lease."""

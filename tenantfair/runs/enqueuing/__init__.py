@@ -1,0 +1,1 @@
+"""Creates runs and batches, within their tenants' keys and quotas."""

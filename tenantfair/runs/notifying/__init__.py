@@ -1,0 +1,1 @@
+"""Tells the project about runs, through its receivers, hooks and logs."""

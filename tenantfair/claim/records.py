@@ -54,7 +54,7 @@ class Lease(NamedTuple):
     # The alias of the claim, if there are several databases. During a move it may differ from the tenant's.
     database: str | None = None
     tick: datetime | None = None
-    # The JSON text of the tenant's marks, which `tenantfair.runs.attempts.isolating` reads. Few tenants have any.
+    # The JSON text of the tenant's marks, which `runs.attempts.isolating` reads. Few tenants have any.
     isolation: str | None = None
     # Whether the run's first claim came after its expiry. Then its task must not be called.
     is_late: bool = False

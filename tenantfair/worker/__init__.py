@@ -10,9 +10,9 @@ From top to bottom, each module imports only those below it:
     context       what the services of one database share
     databases     which databases are ready, and when to stop claiming on all of them
     leases        the leases held on one database
-    availability  whether one database takes writes
+    startup/      the checks of its options, and its part of the command's threads
     pool          which task threads are free
-    connections   the worker's own connections
+    connections/  the worker's own connections, and whether their database takes writes
     config, waiting
     system/       signals, exits, spawning and the watchdog
 """

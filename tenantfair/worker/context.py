@@ -11,13 +11,13 @@ from typing import Final
 from tenantfair.claim.records import Lease, Poisoned
 from tenantfair.monitoring.activity import POISONED, Tally
 from tenantfair.runs import Failed, Outcome, Retry
-from tenantfair.worker.ahead import ClaimAhead
-from tenantfair.worker.availability import Availability
+from tenantfair.worker.claim_ahead import ClaimAhead
 from tenantfair.worker.config import worker_log
+from tenantfair.worker.connections.availability import Availability
 from tenantfair.worker.databases import Databases, DatabaseState
-from tenantfair.worker.helpers import Helpers
+from tenantfair.worker.helper_threads import Helpers
+from tenantfair.worker.isolation_marks import Marks
 from tenantfair.worker.leases import HeldLeases
-from tenantfair.worker.marks import Marks
 from tenantfair.worker.system.watchdog import Watchdog
 
 # While nothing can be stored, one tally is kept for each minute of the last hour.

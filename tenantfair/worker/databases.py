@@ -21,11 +21,11 @@ from tenantfair.policy.aside import Lane
 from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.attempts.isolating import suspect_orphans
 from tenantfair.runs.attempts.outages import spare_leases
-from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig, worker_log
-from tenantfair.worker.connections import WorkerConnections
-from tenantfair.worker.limits import Limits
+from tenantfair.worker.connections.own import WorkerConnections
 from tenantfair.worker.pool import ThreadPool, ThreadShare
+from tenantfair.worker.settings_sync import Limits
+from tenantfair.worker.startup import preflight
 from tenantfair.worker.system.reserve_board import ReserveBoard, ReserveState
 from tenantfair.worker.system.signals import StopRequests
 from tenantfair.worker.waiting import Wakeup, backoff, is_logged

@@ -18,8 +18,8 @@ from tenantfair.claim.records import Lease
 from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution import LeaseMonitor
 from tenantfair.runs.attempts.isolating import Harm
-from tenantfair.worker.availability import Availability
 from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.connections.availability import Availability
 from tenantfair.worker.freezes import Freezes
 from tenantfair.worker.pool import ThreadShare
 from tenantfair.worker.system.lease_table import ABSENT, STARTS

@@ -27,11 +27,11 @@ from tenantfair.execution.sessions import pools
 from tenantfair.metrics.exposition import LocalCollector
 from tenantfair.runs import Outcome
 from tenantfair.telemetry.failures import skip_unread_framework_records
-from tenantfair.worker import preflight, splitting
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.executor import Executor
+from tenantfair.worker.startup import preflight, reserve_split
 from tenantfair.worker.system.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 from tenantfair.worker.system.lease_table import LeaseTable
 from tenantfair.worker.system.memory import resident_bytes
@@ -100,7 +100,7 @@ class Worker:
         pool: Pool = "threads",
         process_max_tasks: int | None = None,
         reloads: bool = False,
-        place: splitting.Place | None = None,
+        place: reserve_split.Place | None = None,
     ) -> None:
         preflight.require_posix()
         settings = get_settings()
@@ -141,7 +141,7 @@ class Worker:
             reloads=reloads,
         )
         self._whole = preflight.limit_to_pools(config)
-        self.config = splitting.part_of(self._whole, place) if place else self._whole
+        self.config = reserve_split.part_of(self._whole, place) if place else self._whole
         self._has_drain_timeout = drain_timeout is not None or "DRAIN_TIMEOUT" not in settings.automatic
         # Set once `run()` has ended.
         self.finished = threading.Event()

@@ -13,7 +13,7 @@ from django.test.utils import CaptureQueriesContext
 from tenantfair import runs
 from tenantfair.claim import claim_due
 from tenantfair.db import prepared
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.own import WorkerConnections
 from tests.support.factories import policy_in_force, run_in
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -12,7 +12,7 @@ from tenantfair import runs
 from tenantfair.backend import for_tenant
 from tenantfair.db import prepared, unawaited, wakeups
 from tenantfair.models import Run
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.own import WorkerConnections
 from tests.support import tasks
 from tests.support.db.domains import scratch_domain
 from tests.support.db.notifications import Ear

@@ -7,7 +7,8 @@ from tenantfair import claim, doctor, policy, runs
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.testing import drain
-from tenantfair.worker import Worker, preflight
+from tenantfair.worker import Worker
+from tenantfair.worker.startup import preflight
 from tests.runs.batches.support import batch_of, named
 from tests.support.db.domains import migrate, scratch_alias
 from tests.support.tasks import add

@@ -12,7 +12,7 @@ from tenantfair.models import Run
 from tenantfair.moving import MoveResult
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
-from tenantfair.worker.helpers import Helpers
+from tenantfair.worker.helper_threads import Helpers
 from tenantfair.worker.services.maintenance import Forwarder
 from tests.moving.support import BOTH, claim, enqueue, forward, ids_on, move, periodic
 from tests.runs.batches.support import batch_of

@@ -24,7 +24,7 @@ from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.services.executor import Executor
-from tenantfair.worker.splitting import Place, part_of
+from tenantfair.worker.startup.reserve_split import Place, part_of
 from tenantfair.worker.system.signals import StopRequests
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 

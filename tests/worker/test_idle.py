@@ -9,7 +9,8 @@ from django.db import connection
 
 from tenantfair import metrics, runs
 from tenantfair.models import Run, WorkerStatus
-from tenantfair.worker import Worker, shared_connection
+from tenantfair.worker import Worker
+from tenantfair.worker.connections import shared as shared_connection
 from tenantfair.worker.services import reporter
 from tenantfair.worker.services.maintenance import Maintenance
 from tests.periodic.support import configure, daily, row

@@ -8,7 +8,8 @@ from django.core.management import CommandError, call_command
 
 from tenantfair import policy, runs
 from tenantfair.models import Run
-from tenantfair.worker import Worker, preflight
+from tenantfair.worker import Worker
+from tenantfair.worker.startup import preflight
 from tests.support import tasks
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import GATES, DispatcherRig, running, until

@@ -10,7 +10,7 @@ from psycopg import errors
 from tenantfair import claim
 from tenantfair.models import Run
 from tenantfair.worker import Worker
-from tenantfair.worker.availability import DISPATCHER, HEARTBEAT
+from tenantfair.worker.connections.availability import DISPATCHER, HEARTBEAT
 from tests.support.db.rows import connect
 from tests.support.factories import policy_in_force, run_in, snapshot
 from tests.support.worker_parts import running, until, worker_context
@@ -98,7 +98,7 @@ def test_an_outage_is_measured_from_the_last_answer_and_kept_until_its_recovery_
     availability = context.availability
     monkeypatch.setattr(availability, "_recover", recover)
     monkeypatch.setattr(
-        "tenantfair.worker.availability.time", type("Time", (), {"monotonic": lambda: clock[0]})
+        "tenantfair.worker.connections.availability.time", type("Time", (), {"monotonic": lambda: clock[0]})
     )
     availability.succeeded(HEARTBEAT)
     clock[0] = 110.0

@@ -13,7 +13,8 @@ from tenantfair.claim import claim_due
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
-from tenantfair.worker import Worker, preflight
+from tenantfair.worker import Worker
+from tenantfair.worker.startup import preflight
 from tests.support import tasks
 from tests.support.worker_parts import GATES, DispatcherRig, run_until_idle, running, until, worker_context
 from tests.worker import worker_tasks

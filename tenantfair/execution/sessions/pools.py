@@ -2,7 +2,7 @@
 
 A running task holds at most one connection of each alias. So a pool whose size the project has not stated
 may grow to one connection for each thread. A stated size is kept. If it is too small, the worker runs fewer
-tasks at once (`worker.preflight`), or the tasks that use that alias take turns.
+tasks at once (`worker.startup.preflight`), or the tasks that use that alias take turns.
 
 One turn covers all the pools that are too small, so tasks that use two of them cannot wait for each other.
 """

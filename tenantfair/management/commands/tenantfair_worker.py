@@ -24,9 +24,10 @@ from tenantfair.management.values import duration, integer, size
 from tenantfair.quantities import DAY, HOUR
 from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS, quiet_framework
 from tenantfair.telemetry.logs import own_loggers
-from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, preflight
+from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker
 from tenantfair.worker.config import logger as worker_logger
-from tenantfair.worker.splitting import Place
+from tenantfair.worker.startup import preflight
+from tenantfair.worker.startup.reserve_split import Place
 from tenantfair.worker.supervision.children import Settle, Work
 from tenantfair.worker.supervision.reloading import Reloader, is_first_start
 from tenantfair.worker.supervision.settling import Settler

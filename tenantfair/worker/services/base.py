@@ -10,8 +10,8 @@ from typing import ClassVar
 
 from tenantfair.runs.notifying import announcing, hooks
 from tenantfair.telemetry import otel
+from tenantfair.worker.connections.shared import SharedConnection
 from tenantfair.worker.context import Context
-from tenantfair.worker.shared_connection import SharedConnection
 from tenantfair.worker.waiting import Wakeup, is_logged
 
 

@@ -42,9 +42,9 @@ from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.policy import aside
 from tenantfair.runs.notifying.log_facts import run_facts
-from tenantfair.worker import losses
-from tenantfair.worker.availability import DISPATCHER, read_only_error
+from tenantfair.worker import lost_leases
 from tenantfair.worker.config import logger
+from tenantfair.worker.connections.availability import DISPATCHER, read_only_error
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.base import Service
@@ -355,7 +355,7 @@ class Dispatcher(Service):
         # Hold all before the first starts: tasks that compute leave this thread little time for the others.
         taken = context.leases.take(batch.leases[:count], have_threads=True)
         surplus = context.leases.take(batch.leases[count:], have_threads=False)
-        losses.note_cancels(context, [*taken, *surplus])
+        lost_leases.note_cancels(context, [*taken, *surplus])
         self._executor.expect([*taken, *surplus])
         may_start = time.monotonic() - asked_at <= context.leases.lease_seconds
         have_started = self._launch_all(taken, may_start=may_start)

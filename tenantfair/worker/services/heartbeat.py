@@ -23,8 +23,8 @@ from tenantfair import claim, metrics, policy
 from tenantfair.jitter import jittered
 from tenantfair.runs.attempts.leases import extend
 from tenantfair.runs.successors import serial_keys
-from tenantfair.worker import losses
-from tenantfair.worker.availability import HEARTBEAT
+from tenantfair.worker import lost_leases
+from tenantfair.worker.connections.availability import HEARTBEAT
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.base import Service
@@ -134,7 +134,7 @@ class Heartbeat(Service):
 
     def check(self) -> None:
         """Mark the leases of long tasks that are no longer this worker's, and look for neglected work."""
-        losses.check(self.context, self._long_running())
+        lost_leases.check(self.context, self._long_running())
         is_neglecting = (
             self.context.state.dispatcher_wakeup.is_stopped
             and self.context.threads.free > 0
@@ -152,7 +152,7 @@ class Heartbeat(Service):
             leases = [held.lease for held in batch.values()]
             ours = extend(leases, using=self.config.using)
             skipped += [held for run_id, held in batch.items() if run_id in ours and not ours[run_id]]
-            losses.mark(self.context, [held for run_id, held in batch.items() if run_id not in ours])
+            lost_leases.mark(self.context, [held for run_id, held in batch.items() if run_id not in ours])
         self._skipped = skipped
 
 

@@ -30,11 +30,11 @@ from tenantfair.periodic.ticker import with_aware_times
 from tenantfair.policy import aside
 from tenantfair.runs.upkeep import passes, pruning
 from tenantfair.sql import statement
-from tenantfair.worker.availability import read_only_error
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.availability import read_only_error
+from tenantfair.worker.connections.own import WorkerConnections
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import missing_grants
-from tenantfair.worker.helpers import STATEMENT_SECONDS, Helpers, within_deadline
+from tenantfair.worker.helper_threads import STATEMENT_SECONDS, Helpers, within_deadline
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.waiting import is_logged
 

@@ -28,11 +28,11 @@ from tenantfair.monitoring import activity, workers
 from tenantfair.monitoring.findings import connections
 from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.attempts.outages import spare_leases
-from tenantfair.worker import starvation
 from tenantfair.worker.context import Context
 from tenantfair.worker.progress import ProgressWriter
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.services.listener import Listener
+from tenantfair.worker.startup import starvation
 
 _BEAT_SECONDS: Final = REPORT_INTERVAL.total_seconds()
 # Between beats, the worker's status and its tasks' progress are checked this often, and written if changed.

@@ -49,7 +49,7 @@ from tenantfair.backend import for_tenant
 from tenantfair.compat import task
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.models import Run, WorkerStatus
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.own import WorkerConnections
 
 _local = threading.local()
 _preferences = cycle(["ready", "expired"])

@@ -19,7 +19,7 @@ from tenantfair import runs
 from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.exceptions import BacklogFull
-from tenantfair.worker import ahead
+from tenantfair.worker import claim_ahead as ahead
 from tests.long.processes import ledger, tasks
 from tests.long.processes.limited_tasks import HANGS
 

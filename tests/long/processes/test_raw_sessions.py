@@ -6,7 +6,7 @@ from django.db.backends.signals import connection_created
 
 from tenantfair.db import wakeups
 from tenantfair.models import Run
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.own import WorkerConnections
 from tenantfair.worker.system.watchdog import Watchdog
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force

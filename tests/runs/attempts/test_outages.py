@@ -14,7 +14,7 @@ from tenantfair.db import Database
 from tenantfair.models import Policy, Run, WorkerStatus
 from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.worker import Worker
-from tenantfair.worker.availability import DISPATCHER
+from tenantfair.worker.connections.availability import DISPATCHER
 from tenantfair.worker.services.reporter import Reporter
 from tests.support.factories import claim, policy_in_force, run_in, worker_status
 from tests.support.worker_parts import run_until_idle, running, until, worker_context
@@ -133,7 +133,7 @@ class TestWorkers:
                 has_failed.set()
                 raise OperationalError("away")
 
-        monkeypatch.setattr("tenantfair.worker.connections.WorkerConnections.probe", probe)
+        monkeypatch.setattr("tenantfair.worker.connections.own.WorkerConnections.probe", probe)
 
         assert self.is_spared_by_a_new_worker(silent_for(100, has_reported=False))
 

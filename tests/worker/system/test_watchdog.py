@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tenantfair.models import Run
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.own import WorkerConnections
 from tenantfair.worker.system.watchdog import Watchdog
 from tenantfair.worker.system.watchdog_process import cpu_time
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force

@@ -12,20 +12,20 @@ MUTANTS = (
     Mutant(
         "heartbeat-loss",
         "A heartbeat that finds a lease lost tells the task.",
-        PythonFunction("tenantfair.worker.losses.mark", "filter(context.leases.lose, lost)", "lost"),
+        PythonFunction("tenantfair.worker.lost_leases.mark", "filter(context.leases.lose, lost)", "lost"),
         "worker/services/test_heartbeat.py::test_a_lost_lease_is_marked_once_and_renewed_no_more",
     ),
     Mutant(
         "cancel-grace",
         "Only a cancelled run gets the grace, and not one that starts again elsewhere.",
-        PythonFunction("tenantfair.worker.losses.mark", "held.lease.run_id not in others", "True"),
-        "worker/test_losses.py::test_there_is_no_grace_for_a_run_that_starts_again_or_without_the_setting[1h-interrupt]",
+        PythonFunction("tenantfair.worker.lost_leases.mark", "held.lease.run_id not in others", "True"),
+        "worker/test_lost_leases.py::test_there_is_no_grace_for_a_run_that_starts_again_or_without_the_setting[1h-interrupt]",
     ),
     Mutant(
         "cancel-reserve",
         "Cancelled tasks do not fill the reserve.",
-        PythonFunction("tenantfair.worker.losses.note_cancels", "check(context, own)", "pass"),
-        "worker/test_losses.py::test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_does[acme-True]",
+        PythonFunction("tenantfair.worker.lost_leases.note_cancels", "check(context, own)", "pass"),
+        "worker/test_lost_leases.py::test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_does[acme-True]",
     ),
     Mutant(
         "progress-sweep",
@@ -37,7 +37,9 @@ MUTANTS = (
         "outage-renews",
         "A lease that expired during an outage is not taken over at its end.",
         PythonFunction(
-            "tenantfair.worker.availability.Availability._recover", "seconds >= lease_seconds / 2", "False"
+            "tenantfair.worker.connections.availability.Availability._recover",
+            "seconds >= lease_seconds / 2",
+            "False",
         ),
         "worker/test_recovery.py::test_after_a_long_outage_only_leases_that_had_expired_before_it_are_taken_over[True]",
     ),
@@ -50,8 +52,8 @@ MUTANTS = (
     Mutant(
         "newest-limits",
         "An old process that starts again leaves newer limits alone.",
-        PythonFunction("tenantfair.worker.limits.Limits.write", "found == 'superseded'", "False"),
-        "worker/test_limits.py::test_a_cap_set_at_run_time_survives_the_restarts_of_both_versions",
+        PythonFunction("tenantfair.worker.settings_sync.Limits.write", "found == 'superseded'", "False"),
+        "worker/test_settings_sync.py::test_a_cap_set_at_run_time_survives_the_restarts_of_both_versions",
     ),
     Mutant(
         "isolate-session",
@@ -105,35 +107,41 @@ MUTANTS = (
         "outage-excused",
         "A task that fails because of an outage loses no attempt.",
         PythonFunction(
-            "tenantfair.worker.availability.Availability.excuses", "self._task_session_is_stale()", "False"
+            "tenantfair.worker.connections.availability.Availability.excuses",
+            "self._task_session_is_stale()",
+            "False",
         ),
-        "worker/test_availability.py::test_a_session_that_is_read_only_from_an_outage_that_the_worker_missed_costs_nothing",
+        "worker/connections/test_availability.py::test_a_session_that_is_read_only_from_an_outage_that_the_worker_missed_costs_nothing",
     ),
     Mutant(
         "outage-evidence",
         "A task that provokes the error of an outage on a healthy database is not excused.",
         PythonFunction(
-            "tenantfair.worker.availability.Availability.excuses", "self._is_down(disk_full)", "True"
+            "tenantfair.worker.connections.availability.Availability.excuses",
+            "self._is_down(disk_full)",
+            "True",
         ),
-        "worker/test_availability.py::test_a_task_that_fails_on_a_writable_database_fails_as_usual[BEGIN READ ONLY]",
+        "worker/connections/test_availability.py::test_a_task_that_fails_on_a_writable_database_fails_as_usual[BEGIN READ ONLY]",
     ),
     Mutant(
         "outage-limit",
         "A run is excused a bounded number of times.",
         PythonFunction(
-            "tenantfair.worker.availability.Availability._spend", "spent[lease.run_id] += 1", "pass"
+            "tenantfair.worker.connections.availability.Availability._spend",
+            "spent[lease.run_id] += 1",
+            "pass",
         ),
-        "worker/test_availability.py::test_a_run_that_meets_an_outage_at_every_start_is_excused_ten_times",
+        "worker/connections/test_availability.py::test_a_run_that_meets_an_outage_at_every_start_is_excused_ten_times",
     ),
     Mutant(
         "outage-leases-first",
         "After an outage, a worker renews its leases before it claims.",
         PythonFunction(
-            "tenantfair.worker.availability.Availability.allows_claims",
+            "tenantfair.worker.connections.availability.Availability.allows_claims",
             "HEARTBEAT not in self._failing",
             "True",
         ),
-        "worker/test_availability.py::test_after_an_outage_leases_are_renewed_before_anything_is_claimed",
+        "worker/connections/test_availability.py::test_after_an_outage_leases_are_renewed_before_anything_is_claimed",
     ),
     Mutant(
         "threads-in-turn",
@@ -159,23 +167,25 @@ MUTANTS = (
         "ahead-overdue",
         "A lease that has waited too long for a thread does not start.",
         PythonFunction(
-            "tenantfair.worker.ahead.ClaimAhead.take_next",
+            "tenantfair.worker.claim_ahead.ClaimAhead.take_next",
             "self._longest_wait() <= _PATIENCE_SECONDS",
             "True",
         ),
-        "worker/test_ahead.py::TestRule::test_an_overdue_lease_does_not_start_although_a_thread_is_free",
+        "worker/test_claim_ahead.py::TestRule::test_an_overdue_lease_does_not_start_although_a_thread_is_free",
     ),
     Mutant(
         "ahead-turns",
         "A tenant whose lease was given back gets a turn before more is claimed ahead.",
-        PythonFunction("tenantfair.worker.ahead.ClaimAhead.note_run", "self._owes_turns", "False"),
-        "worker/test_ahead.py::TestRule::test_tenants_that_have_lost_a_turn_get_one_before_more_is_claimed_ahead[a lap]",
+        PythonFunction("tenantfair.worker.claim_ahead.ClaimAhead.note_run", "self._owes_turns", "False"),
+        "worker/test_claim_ahead.py::TestRule::test_tenants_that_have_lost_a_turn_get_one_before_more_is_claimed_ahead[a lap]",
     ),
     Mutant(
         "refusals-bounded",
         "A task that is always refused a connection fails in the end.",
         PythonFunction(
-            "tenantfair.worker.availability.Availability._excuses_refusal", "_MOST_REFUSALS", "1000"
+            "tenantfair.worker.connections.availability.Availability._excuses_refusal",
+            "_MOST_REFUSALS",
+            "1000",
         ),
         "execution/test_refusals.py::test_a_task_that_is_always_refused_fails_in_the_end_and_stops_no_claim",
     ),
@@ -197,7 +207,7 @@ MUTANTS = (
         "reserve-ahead",
         "A lease that was claimed ahead gets no thread of the reserve.",
         PythonFunction("tenantfair.worker.pool.ThreadShare.take", "if is_ahead or", "if"),
-        "worker/test_ahead.py::TestWorker::test_no_waiting_lease_gets_a_thread_of_the_reserve",
+        "worker/test_claim_ahead.py::TestWorker::test_no_waiting_lease_gets_a_thread_of_the_reserve",
     ),
     Mutant(
         "reserve-line",

@@ -16,7 +16,7 @@ from django.db import connections
 from tenantfair.db.deadlines import Deadline
 from tenantfair.periodic.ticker import fulfil
 from tenantfair.worker.config import WorkerConfig
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.own import WorkerConnections
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from tenantfair.db import Database
 from tenantfair.runs.attempts import isolating
 from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.own import WorkerConnections
 
 
 class Marks:

@@ -12,7 +12,7 @@ from psycopg import IsolationLevel
 from tenantfair import runs
 from tenantfair.claim import claim_due, due_work_exists
 from tenantfair.models import Run
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.own import WorkerConnections
 from tests.support.db.rows import without_autovacuum
 from tests.support.factories import LONG_AGO, policy_in_force, run_in
 
@@ -43,7 +43,7 @@ def test_a_session_through_a_pooler_prepares_nothing(monkeypatch: pytest.MonkeyP
 
 
 def test_a_session_without_our_parameters_prepares_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tenantfair.worker.connections._SERVER_OPTIONS", "-c no_such_setting=1")
+    monkeypatch.setattr("tenantfair.worker.connections.own._SERVER_OPTIONS", "-c no_such_setting=1")
     connections_of = WorkerConnections("default", "refused")
     connections_of.probe()
 
@@ -152,7 +152,7 @@ def test_a_server_that_refuses_session_options_is_connected_to_without(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", logger="tenantfair")
-    monkeypatch.setattr("tenantfair.worker.connections._SERVER_OPTIONS", "-c no_such_setting=1")
+    monkeypatch.setattr("tenantfair.worker.connections.own._SERVER_OPTIONS", "-c no_such_setting=1")
     connections_of = WorkerConnections("default", "behind a pooler")
 
     connections_of.probe()

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from tenantfair import claim, policy, runs
-from tenantfair.worker import losses
+from tenantfair.worker import lost_leases
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.timeouts import Timeouts
 from tests.support.tasks import echo
@@ -27,12 +27,12 @@ class Rig:
         runs.enqueue(echo, tenant_id=tenant, **options)
         held = hold(self.context, *claim.claim_due(1, allow_in_transaction=True).leases)
         held.monitor.control.delay = lambda: -self.seconds
-        losses.note_cancels(self.context, [held])
+        lost_leases.note_cancels(self.context, [held])
         return held
 
     def lose(self, held, how=runs.cancel):
         how(held.lease.run_id)
-        losses.check(self.context, [held])
+        lost_leases.check(self.context, [held])
         self.timeouts._step()
 
     def stuck_after(self, seconds):

@@ -12,7 +12,7 @@ from tenantfair.conf import get_settings
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy, WorkerStatus
 from tenantfair.policy.boot import settings_digest
-from tenantfair.worker import Worker, limits
+from tenantfair.worker import Worker, settings_sync
 from tenantfair.worker.services import reporter
 from tests.support.factories import worker_status
 from tests.support.worker_parts import run_until_idle, running, until, worker_context
@@ -40,7 +40,7 @@ def start(settings):
 
 @pytest.fixture
 def impatient(monkeypatch):
-    monkeypatch.setattr(limits, "_PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(settings_sync, "_PATIENCE_SECONDS", 0)
 
 
 def cap():
@@ -177,7 +177,7 @@ def test_a_start_during_an_outage_does_not_take_silent_workers_for_gone(start, s
         if errors:
             raise errors.pop()
 
-    monkeypatch.setattr("tenantfair.worker.connections.WorkerConnections.probe", probe)
+    monkeypatch.setattr("tenantfair.worker.connections.own.WorkerConnections.probe", probe)
 
     assert (run_until_idle(), cap()) == (0, 2)
 

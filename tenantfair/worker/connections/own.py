@@ -25,7 +25,7 @@ from tenantfair.db import Database, dedicated, prepared, sqlstates
 from tenantfair.db.deadlines import STALL_SECONDS, Deadline
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.config import worker_log
-from tenantfair.worker.shared_connection import SharedConnection
+from tenantfair.worker.connections.shared import SharedConnection
 
 # An exchange may take one heartbeat, within these bounds.
 _SHORTEST_DEADLINE: Final = 3.0

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from tenantfair.worker import preflight
 from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.startup import preflight
 from tenantfair.worker.system.reserve_board import ReserveBoard
 
 # A lender keeps one thread while the reserve is in use.

@@ -9,7 +9,7 @@ from psycopg import errors
 
 from tenantfair.models import Run
 from tenantfair.worker import Worker
-from tenantfair.worker.availability import DISPATCHER, HEARTBEAT
+from tenantfair.worker.connections.availability import DISPATCHER, HEARTBEAT
 from tests.support.db.rows import connect
 from tests.support.factories import claimed_lease, policy_in_force, run_in
 from tests.support.worker_parts import GATES, run_until_idle, running, until, worker_context

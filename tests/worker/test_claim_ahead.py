@@ -11,7 +11,7 @@ from tenantfair.claim.records import Call
 from tenantfair.models import Run
 from tenantfair.runs import Completed
 from tenantfair.worker import EXIT_DRAINED, Worker
-from tenantfair.worker.ahead import ClaimAhead
+from tenantfair.worker.claim_ahead import ClaimAhead
 from tenantfair.worker.context import Activity
 from tenantfair.worker.pool import ThreadPool, ThreadShare
 from tenantfair.worker.services import completer

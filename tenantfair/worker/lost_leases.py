@@ -19,7 +19,7 @@ from tenantfair import metrics
 from tenantfair.models import Run
 from tenantfair.runs.attempts.leases import held_tokens
 from tenantfair.runs.notifying.log_facts import run_facts
-from tenantfair.worker.availability import DISPATCHER
+from tenantfair.worker.connections.availability import DISPATCHER
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
 

@@ -9,7 +9,8 @@ from django.utils import timezone
 from tenantfair.db import internals
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
-from tenantfair.worker import Worker, preflight
+from tenantfair.worker import Worker
+from tenantfair.worker.startup import preflight
 from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -3,8 +3,9 @@
 import pytest
 
 from tenantfair import policy
-from tenantfair.worker import Worker, starvation
+from tenantfair.worker import Worker
 from tenantfair.worker.services.reporter import Reporter
+from tenantfair.worker.startup import starvation
 from tests.support.factories import run_in
 from tests.support.monitoring.worker_rows import report_worker
 from tests.support.worker_parts import worker_context

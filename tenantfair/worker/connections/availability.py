@@ -28,7 +28,7 @@ from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.sql import statement
 from tenantfair.worker.config import WorkerConfig, worker_log
-from tenantfair.worker.connections import WorkerConnections
+from tenantfair.worker.connections.own import WorkerConnections
 from tenantfair.worker.waiting import Wakeup
 
 DISPATCHER: Final = "dispatcher"

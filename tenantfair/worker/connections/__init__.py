@@ -1,0 +1,1 @@
+"""The worker's own database connections, and whether their database takes writes."""

@@ -42,6 +42,12 @@ def bound_to(scope: Scope, held: list[Any] | None = None) -> Iterator[None]:
             ]
 
 
+def until_schema_changes(tenant_id: str | None) -> Callable[[], str | None]:
+    """Return a function that gives `tenant_id`, except in a schema of django-tenants entered since."""
+    began = [(each, getattr(each, "tenant", None)) for each in held_by_test()]
+    return lambda: tenant_id if all(getattr(each, "tenant", None) is was for each, was in began) else None
+
+
 def _bound(callback: Callable[[], object], scope: Scope) -> Callable[[], object]:
     # Ours are wake-ups, or were bound by an inner block.
     return callback if type(callback).__module__.startswith("tenantfair.") else _Bound(callback, scope)
@@ -52,13 +58,21 @@ class _Bound:
 
     def __init__(self, callback: Callable[[], object], scope: Scope) -> None:
         self._callback, self._scope = callback, scope
+        self.__module__ = getattr(callback, "__module__", __name__)
 
     def __call__(self) -> object:
         with self._scope(), bound_to(self._scope):
             return self._callback()
 
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        return self._callback.__class__
+
     def __getattr__(self, name: str) -> Any:
         return getattr(vars(self).get("_callback"), name)
+
+    def __repr__(self) -> str:
+        return repr(self._callback)
 
     def __eq__(self, other: object) -> bool:
         return self._callback == other

@@ -185,5 +185,5 @@ def callbacks_of_run(tenant_id: str | None) -> AbstractContextManager[None]:
 @contextmanager
 def _after_attempt(tenant_id: str | None) -> Iterator[None]:
     # It is also chosen, because django-tenants' connection has left the run's schema by now.
-    with run_tenant(tenant_id), tenant_from(tenant_id):
+    with run_tenant(tenant_id), tenant_from(commit_callbacks.until_schema_changes(tenant_id)):
         yield

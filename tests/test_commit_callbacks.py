@@ -1,15 +1,16 @@
 """An `on_commit()` callback has the same tenant in a `TestCase` as in production."""
 
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
-from django.db import transaction
+from django.db import connection, transaction
 from django.test import override_settings
 
 from tenantfair import task
 from tenantfair.middleware import TenantMiddleware
-from tenantfair.tenants import current_tenant, tenant
+from tenantfair.tenants import chosen_tenant, current_tenant, tenant
 from tenantfair.testing import drain
 
 seen = []
@@ -62,3 +63,23 @@ def test_a_test_still_recognizes_its_callback(db, django_capture_on_commit_callb
     with django_capture_on_commit_callbacks() as callbacks, tenant("acme"):
         transaction.on_commit(callback := partial(later, 7))
     assert (callbacks, callbacks[0].args) == ([callback], (7,))
+    assert isinstance(callbacks[0], partial)
+    assert (repr(callbacks[0]), callbacks[0].__module__) == (repr(callback), "functools")
+
+
+@task
+def enters_a_schema():
+    def callback():
+        with patch.object(connection, "tenant", "globex", create=True):  # as schema_context() does
+            seen.append(chosen_tenant())
+        seen.append(chosen_tenant())
+
+    transaction.on_commit(callback)
+
+
+def test_a_schema_that_the_callback_enters_wins_over_the_runs_tenant(db, django_capture_on_commit_callbacks):
+    seen.clear()
+    enters_a_schema.using(tenant="acme").enqueue()
+    with django_capture_on_commit_callbacks(execute=True):
+        drain()
+    assert seen == [None, "acme"]

@@ -58,7 +58,7 @@ def check_app() -> list[CheckMessage]:
     tasks: _Tasks = {}
     messages = [*_private_names(app), *_broker(app), *_unused_settings(app)]
     try:
-        import_tasks()
+        messages += _import_tasks(app)
         tasks = internals.tasks_so_far(app)
         messages += [*_unused_code(app, tasks), *_locks(app, tasks), *_soft_limits(app, tasks)]
     except Exception as error:  # a warning, because only workers need to import every task
@@ -72,6 +72,18 @@ def _import_like_other_checks() -> None:
     for load in (lambda: get_resolver().url_patterns, engines.all):
         with suppress(Exception):  # Django's own checks report that
             load()
+
+
+def _import_tasks(app: Celery) -> Iterator[CheckMessage]:
+    """Import the tasks, and warn if their modules come too late to add a schedule."""
+    was_finalized, receivers = app.finalized, len(app.on_after_finalize.receivers)
+    import_tasks()
+    if was_finalized and len(app.on_after_finalize.receivers) > receivers:
+        yield Warning(
+            "A receiver of on_after_finalize is connected after the app was finalized, and is never called",
+            hint="Connect it in the module that creates the app.",
+            id="tenantfair.W203",
+        )
 
 
 def _private_names(app: Celery) -> Iterator[CheckMessage]:

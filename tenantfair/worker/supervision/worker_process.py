@@ -111,9 +111,9 @@ class WorkerProcess:
         """Wait for the tasks of the command's other workers. Their own deadlines bound that."""
         if worker.has_cut_off:  # only the end of this process stops those tasks
             return
-        self.report(awaits_others=True)
+        self.report(awaits_others=True, is_healthy=True)  # the others decide the command's health
         while not self._others_are_done.wait(_REPORT_SECONDS):
-            if worker.drain_deadline is not None:
+            if worker.drain_deadline is not None or worker.is_asked_to_stop:
                 worker.drain_deadline = time.monotonic() + worker.config.drain_timeout
 
     def report(self, **overrides: Any) -> None:

@@ -65,3 +65,9 @@ FILES = {
 def test_a_module_that_only_a_later_check_imports_adds_its_schedule(tmp_path, program):
     with project_of(tmp_path, FILES) as project:
         assert project.evaluate(program) == ["checked", "tags", "urls"]
+
+
+def test_a_receiver_that_comes_too_late_for_celery_is_reported(tmp_path):
+    urls = "from shop import app; app.conf.imports = ['checked']; app.finalize(); urlpatterns = []"
+    with project_of(tmp_path, FILES | {"urls.py": urls}) as project:
+        assert "on_after_finalize" in project.manage("check").stderr

@@ -104,3 +104,22 @@ def test_the_end_is_announced_after_the_last_task_of_the_reserve(stage):
     last.open()
 
     assert (worker.exit_code(), announced(stage)) == (0, ONCE)
+
+
+def test_a_batch_stays_healthy_while_its_first_worker_waits_for_another(stage):
+    gates, health = [stage.gate(), stage.gate()], stage.folder / "healthy"
+    send(stage, *(f"wait.delay({str(gate)!r})" for gate in gates))
+    options = "--batch", "--processes=2", "--concurrency=1", "--worker-id=w", f"--health-file={health}"
+    worker = stage.start_worker(*options)
+    until(lambda: len(stage.ledger.events("start")) == 2, "both workers are busy")
+    of_first = str(stage.query("SELECT * FROM tenantfair_run WHERE strpos(worker_ids::text, 'w-1') > 0"))
+    last, first = sorted(gates, key=lambda gate: str(gate) in of_first)
+
+    first.open()
+    until(lambda: len(stage.query("SELECT 1 FROM tenantfair_workerstatus")) == 1, "the first has ended")
+    for _ in range(3):
+        health.unlink(missing_ok=True)
+        until(health.exists, "the file is touched")
+    last.open()
+
+    assert (worker.exit_code(), announced(stage)[-1]) == (0, "worker_shutdown")

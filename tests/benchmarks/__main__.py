@@ -26,7 +26,7 @@ def main(argv=None):
             began = time.monotonic()
             try:
                 with bench.scope():
-                    rows += [(name, row) for row in every[name](bench)]
+                    rows.extend((name, row) for row in every[name](bench))
             except NotRun as reason:
                 rows.append((name, Row(str(reason))))
             print(f"{name}: {time.monotonic() - began:.0f} s", file=sys.stderr)

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.workers import compare, read_log, running_worker, wait_until_ready
-from tests.support.releases import LAST_RELEASE
 
 FLOODS = (1, 8)
 # The floods' runs in all, which are more than any side finishes, and the rows of each.
@@ -30,14 +29,14 @@ class Result(NamedTuple):
 
 
 def computing(bench):
-    clients = bench.quick_start, partial(bench.quick_start, released=True)
+    clients = bench.quick_start, partial(bench.quick_start, RESERVE_PROCESS=False)
     for floods in FLOODS:
         sides = (partial(measure, bench, client, _OURS, floods) for client in clients)
         new, old = (Result(*side) for side in compare(bench, *sides, rounds=1))
         yield ratio(f"a quiet task beside {floods} computing", new.busy, "idle", new.idle, at_most=2)
-        yield ratio("the same", new.busy, LAST_RELEASE, old.busy)
-        yield ratio("the same: as the floods arrive", new.early, LAST_RELEASE, old.early)
-        yield ratio("the same: the floods", new.rate, LAST_RELEASE, old.rate, "runs/s", at_least=0.95)
+        yield ratio("the same", new.busy, "one process", old.busy)
+        yield ratio("the same: as the floods arrive", new.early, "one process", old.early)
+        yield ratio("the same: the floods", new.rate, "one process", old.rate, "runs/s", at_least=0.95)
 
 
 def beside_prefork(bench, broker):

@@ -286,17 +286,17 @@ def defaults(bench):
 
 def reserve(bench):
     """What the reserve's process costs."""
-    clients = bench.quick_start(), bench.quick_start(released=True)
+    clients = bench.quick_start(), bench.quick_start(RESERVE_PROCESS=False)
     sides = (partial(workers.measure_drain, bench, client, "enqueue_reads", 2000) for client in clients)
     new, old = bench.alternate(*sides, rounds=3, warm_up=False)
-    yield ratio("one-query tasks", new, LAST_RELEASE, old, "runs/s", at_least=0.95)
+    yield ratio("one-query tasks", new, "one process", old, "runs/s", at_least=0.95)
     new, old = ([workers.measure_memory(bench, client, THREADS)] for client in clients)
-    yield ratio("PSS of the command", new, LAST_RELEASE, old, "MB", at_most=1.8)
+    yield ratio("PSS of the command", new, "one process", old, "MB", at_most=1.8)
 
 
 def fleet(bench):
-    # One worker for each command, so that both fleets have the same size.
-    clients = bench.quick_start(RESERVE_PROCESS=False), bench.quick_start(released=True)
+    # One worker for each command.
+    clients = [bench.quick_start(released=each, RESERVE_PROCESS=False) for each in (False, True)]
     cases = (
         (f"{workers.FLEET} idle workers", (), 4, 1 + NOISE),
         ("the last winner is full", ("enqueue_lasting", 1), None, None),

@@ -49,7 +49,11 @@ from tenantfair.backend import for_tenant
 from tenantfair.compat import task
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.models import Run, WorkerStatus
-from tenantfair.worker.connections.own import WorkerConnections
+
+try:
+    from tenantfair.worker.connections.own import WorkerConnections
+except ImportError:  # 0.6.0
+    from tenantfair.worker.connections import WorkerConnections
 
 _local = threading.local()
 _preferences = cycle(["ready", "expired"])

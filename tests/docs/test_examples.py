@@ -200,7 +200,7 @@ def test_the_grants_are_enough_for_each_role() -> None:
     """As the roles page says: one role enqueues, one works, one prunes and sets caps."""
     policy.synchronize()
     with connection.cursor() as cursor:
-        for block in blocks(DOCS / "running/postgresql.md"):
+        for block in blocks(DOCS / "reference/databases.md"):
             if block.language == "sql" and "GRANT" in block.text:
                 cursor.execute(block.text, None)
 
@@ -246,7 +246,7 @@ def test_the_grants_are_enough_for_the_admin(admin_client: Client) -> None:
         for model in (Run, Batch, Partition, PeriodicTask)
     ]
     with connection.cursor() as cursor:
-        for block in blocks(DOCS / "running/postgresql.md"):
+        for block in blocks(DOCS / "reference/databases.md"):
             if block.language == "sql" and "GRANT" in block.text and "shop_worker" not in block.text:
                 cursor.execute(block.text, None)
         cursor.execute("GRANT SELECT ON auth_user, django_session, django_content_type TO shop_web")

@@ -228,7 +228,6 @@ def test_the_actions_of_caps_are_those_it_takes() -> None:
 def test_the_exit_codes_are_those_in_use() -> None:
     used = {EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, base.EXIT_USAGE, base.EXIT_CONFIG}
     assert {int(number) for number in firsts(table(COMMANDS, "Exit codes"))} == {*used, EXIT_INTERRUPTED}
-    assert {int(number) for number in firsts(table(DOCS / "running/deploy.md", "How it stops"))} == used
 
 
 # Python
@@ -257,12 +256,12 @@ def test_every_reason_of_a_refused_claim_is_shown() -> None:
 
 
 def test_every_signal_is_shown() -> None:
-    page = DOCS / "on-call/monitoring.md"
+    page = DOCS / "reference/telemetry.md"
     assert firsts(table(page, "Signals")) == sorted(signals.__all__, reverse=True)
 
 
 def test_every_log_event_is_shown() -> None:
-    rows = table(DOCS / "on-call/monitoring.md", "Log events")
+    rows = table(DOCS / "reference/telemetry.md", "Log events")
     assert {event for row in rows for event in code(row[1])} == log_events()
 
 

@@ -176,7 +176,7 @@ def test_the_role_that_serves_the_gauges_needs_no_further_right(monkeypatch, may
     monkeypatch.setattr("tenantfair.monitoring.wanted.TENANTS", 0)
     policy.configure("acme", parent="holding")
     list(tenants_pause())
-    grants = [each.text for each in blocks(DOCS / "running/postgresql.md") if "TO shop_web" in each.text]
+    grants = [each.text for each in blocks(DOCS / "reference/databases.md") if "TO shop_web" in each.text]
     execute(grants[0] + next(text for text in grants if "to serve the gauges" in text))
     if not may_read_schedules:
         execute("REVOKE ALL ON tenantfair_periodictask, tenantfair_periodictick FROM shop_web")

@@ -20,7 +20,7 @@ from tests.support.docs_pages import DOCS, section
 from tests.support.factories import LONG_AGO
 from tests.support.worker_parts import worker_context
 
-ROLES = section(DOCS / "running/postgresql.md", "Database roles")
+ROLES = section(DOCS / "reference/databases.md", "Database roles")
 # Makes each insert of a run hang until its client has gone.
 HANG = """
     CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql

@@ -12,7 +12,7 @@ from tests.support.docs_pages import code, table
 
 DIFFERENCES = {
     name
-    for row in table(ROOT / "docs/running/postgresql.md", "Connections of tasks")
+    for row in table(ROOT / "docs/reference/databases.md", "Connections of tasks")
     for name in code(row[0])
 }
 ENQUEUE = (

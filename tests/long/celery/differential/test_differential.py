@@ -82,6 +82,6 @@ def test_only_the_deliberate_differences_remain(make_stage):
 
 
 def test_the_guide_lists_the_deliberate_differences():
-    guide = (ROOT / "docs/celery.md").read_text()
+    guide = (ROOT / "docs/celery.md").read_text() + (ROOT / "docs/reference/celery.md").read_text()
 
     assert [words for words in (DELIBERATE | WITH_THREADS).values() if f"- **{words}" not in guide] == []

@@ -3,6 +3,19 @@
 `heartbeat`, `checkpoint`, `finish` and `settle` need a lease, and check its claim token. Any code may call
 the other functions. With `using=None`, `tenantfair.databases` finds the database of the tenant or the run.
 A function that takes an id also takes `tenant_id`, and then treats another tenant's id as unknown.
+
+The folders follow the life of a run:
+
+    enqueuing      creates it from a `NewRun` (`new`)
+    attempts       renews its lease, and stores one of the `outcomes`
+    reading        returns it with its state (`states`); `watching` waits for its end
+    explanation    says why it waits
+    actions        cancels, retries or removes it
+    successors     starts what follows it; `batches` counts it as a member
+    notifying      tells the project's receivers and logs
+    upkeep         expires or prunes it
+
+Projects cache `RunView`, `Status`, `BatchView` and `Explanation`, so their modules must keep their paths.
 """
 
 from tenantfair.core.reasons import Reason

@@ -1,7 +1,10 @@
 """A program of `released/programs.py` gives the same result on its own release and today."""
 
+import pickle
+
 import pytest
 
+from tenantfair import runs
 from tests.install.sites import running_site
 from tests.support.db.domains import scratch_alias
 
@@ -43,3 +46,17 @@ def test_the_programs_give_their_results(tmp_path, release):
         call("install", release == "0.5.0")
 
         assert {name: call(name) for name in expected} == expected
+
+
+def test_the_records_that_0_6_0_has_cached_still_load(tmp_path):
+    with (
+        scratch_alias("tf_programs") as alias,
+        running_site("programs", tmp_path / "site", "0.6.0", default=alias) as call,
+    ):
+        call("install", False)
+        cached, shown = call("fill_a_cache")
+
+    records = pickle.loads(bytes.fromhex(cached))
+
+    assert list(map(type, records)) == [runs.RunView, runs.Status, runs.BatchView, runs.Explanation]
+    assert repr(records) == shown

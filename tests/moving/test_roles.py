@@ -18,7 +18,9 @@ from tests.support.docs_pages import DOCS, section
 from tests.support.factories import run_in
 from tests.support.tasks import echo
 
-BLOCKS = re.findall(r"```sql\n(.*?)```", section(DOCS / "reference/databases.md", "Database roles"), re.DOTALL)
+BLOCKS = re.findall(
+    r"```sql\n(.*?)```", section(DOCS / "reference/databases.md", "Database roles"), re.DOTALL
+)
 
 
 @contextmanager

@@ -1,6 +1,7 @@
 """Programs that rely on details of a release. Each returns what its project would notice."""
 
 import os
+import pickle
 import subprocess
 import sys
 import time
@@ -47,6 +48,14 @@ def install(tenantfair_first):
         call_command("migrate", "tenantfair", verbosity=0)
     call_command("migrate", verbosity=0)
     policy.synchronize()
+
+
+def fill_a_cache():
+    batch_id = runs.enqueue_batch([runs.NewRun(task=poll)], tenant_id="cached")
+    (run,) = runs.batch_runs(batch_id)
+    status = runs.status(run.run_id, tenant_id="cached")
+    records = run, status, runs.get_batch(batch_id), runs.explain(run.run_id)
+    return pickle.dumps(records).hex(), repr(records)
 
 
 def read_runs_in_a_data_migration():

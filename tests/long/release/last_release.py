@@ -14,6 +14,7 @@ import xml.etree.ElementTree as ET
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from tests.long.release import moved_modules
 from tests.support.releases import COMMITS, LAST_RELEASE, ROOT
 from tests.support.skips import is_expected
 
@@ -53,7 +54,7 @@ def check_out(folder):
     for name in ("tests/sql/schema.sql", "tests/support/db/snapshot.py"):
         shutil.copy(ROOT / name, folder / name)
     for path in (folder / "tests").rglob("*.py"):
-        text = path.read_text()
+        text = moved_modules.follow(path.read_text())
         for old, new in RENAMED.items():
             text = text.replace(old, new)
         path.write_text(text)

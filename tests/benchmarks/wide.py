@@ -25,7 +25,7 @@ def wide(bench):
         ("two commands", TWO_COMMANDS, 50_000),
         ("a shared cap", SHARED_CAP, 10_000),
     ):
-        idle, waits, _ = measure(bench, setup, bench.size(tenants))
+        idle, waits = measure(bench, setup, bench.size(tenants))
         what = f"a mail beside {bench.size(tenants):,} reports, {name}"
         yield ratio(what, [median(waits)], "idle", [median(idle)], at_most=3)
         yield _waits_row("the same", waits)
@@ -47,11 +47,10 @@ def wide(bench):
 def ways(bench):
     many, few = bench.size(10_000, least=10), bench.size(2000, least=2)
     for way in WAYS:
-        _, waits, large = measure(bench, TWO_COMMANDS, many, way)
+        _, waits = measure(bench, TWO_COMMANDS, many, way)
         yield _waits_row(f"a mail beside {many:,} reports: {way}", waits)
-        with bench.scope():
-            small = _staged(bench, {}, way, few).release(way, few)
-        yield ratio("the same: the call", [large], f"{few:,} without workers", [small])
+        large, small = ([_time_release(bench, way, tenants)] for tenants in (many, few))
+        yield ratio("the same: the call, without workers", large, f"{few:,}", small)
 
 
 def beside_procrastinate(bench):
@@ -67,7 +66,7 @@ def beside_procrastinate(bench):
 
 
 def measure(bench, setup, tenants, way="enqueue_many()"):
-    """Return the mails' waits before and after the reports are due, and the time of the call for that."""
+    """Return the mails' waits before and after the reports are due."""
     settings, commands = setup
     with bench.scope():
         client = _staged(bench, settings, way, tenants)
@@ -76,9 +75,9 @@ def measure(bench, setup, tenants, way="enqueue_many()"):
                 running_worker(bench, client, None, "--drain-timeout=0", *flags)
             )
         wait_until_ready(client, *running, "enqueue_mail", len(commands))
-        idle = _time_mails(bench, client, *running, tenants)
-        call = client.release(way, tenants)
-        return idle, _time_mails(bench, client, *running, tenants), call
+        idle = [] if way in WAYS else _time_mails(bench, client, *running, tenants)  # they may be paused
+        client.release(way, tenants)
+        return idle, _time_mails(bench, client, *running, tenants)
 
 
 def _staged(bench, settings, way, tenants):
@@ -87,6 +86,11 @@ def _staged(bench, settings, way, tenants):
     client.stage(way, tenants)
     client.vacuum()
     return client
+
+
+def _time_release(bench, way, tenants):
+    with bench.scope():
+        return _staged(bench, {}, way, tenants).release(way, tenants)
 
 
 def _time_commit(bench, tenants):

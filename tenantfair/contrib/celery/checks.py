@@ -54,11 +54,10 @@ def check_app() -> list[CheckMessage]:
         options.isolates_soft_limits()
     except ConfigurationError as error:
         return [Error(str(error), id="tenantfair.E201")]
-    _import_like_other_checks()
     tasks: _Tasks = {}
     messages = [*_private_names(app), *_broker(app), *_unused_settings(app)]
     try:
-        messages += _import_tasks(app)
+        messages += _import_project(app)
         tasks = internals.tasks_so_far(app)
         messages += [*_unused_code(app, tasks), *_locks(app, tasks), *_soft_limits(app, tasks)]
     except Exception as error:  # a warning, because only workers need to import every task
@@ -67,18 +66,25 @@ def check_app() -> list[CheckMessage]:
     return [*messages, *_priorities(app, tasks), *_other_brokers(app)]
 
 
-def _import_like_other_checks() -> None:
-    """Import the URLs and the template tags, which may define apps, tasks and receivers."""
-    for load in (lambda: get_resolver().url_patterns, engines.all):
-        with suppress(Exception):  # Django's own checks report that
-            load()
+def _import_project(app: Celery) -> Iterator[CheckMessage]:
+    """Import the URLs, template tags and tasks in Celery's order. Warn if that loses a schedule."""
+    signal, counts = app.on_after_finalize, []
 
+    def count_receivers(**_: object) -> None:
+        counts.append(len(signal.receivers))
 
-def _import_tasks(app: Celery) -> Iterator[CheckMessage]:
-    """Import the tasks, and warn if their modules come too late to add a schedule."""
-    was_finalized, receivers = app.finalized, len(app.on_after_finalize.receivers)
-    import_tasks()
-    if was_finalized and len(app.on_after_finalize.receivers) > receivers:
+    signal.connect(count_receivers)
+    try:
+        count_receivers()
+        for load in (lambda: get_resolver().url_patterns, engines.all):
+            with suppress(Exception):  # Django's own checks report that
+                load()
+        was_finalized = app.finalized
+        import_tasks()
+        is_late = was_finalized and len(signal.receivers) > counts[-1]
+    finally:
+        signal.disconnect(count_receivers)
+    if is_late:
         yield Warning(
             "A receiver of on_after_finalize is connected after the app was finalized, and is never called",
             hint="Connect it in the module that creates the app.",

@@ -47,6 +47,9 @@ def _addressed_as(node: str, command: Mapping[str, Any]) -> list[str]:
     if destination := command.get("destination"):
         host = node.partition("@")[2]
         hosts = host, host.partition(".")[0]  # Celery's %h and %n
-        return [name for name in dict.fromkeys(destination) if name.partition("@")[2] in hosts]
+        names = [name for name in dict.fromkeys(destination) if str(name).partition("@")[2] in hosts]
+        if command["method"] == "ping":
+            return names
+        return [node] if node in names else names[:1]  # or sums would count its tasks twice
     is_matched = not command.get("pattern") or match(node, command["pattern"], command.get("matcher"))
     return [node] if is_matched else []

@@ -165,7 +165,7 @@ class Supervisor:
             stack.enter_context(self._requests)
             if owns_process:
                 logging.getLogger("tenantfair.worker").addFilter(self._keep_for_worker)
-                if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
+                if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL and os.getpid() != 1:  # PID 1 ignores it
                     signal.signal(signal.SIGHUP, lambda *_: self._requests.pass_on(1))
                 for number in self._forwarded:
                     signal.signal(number, self._forward)

@@ -59,6 +59,7 @@ def test_a_named_node_on_a_live_host_answers_by_that_name(inspect):
     report_worker(host="c.example.com")
     names = ["drive@a", "drive@c", "drive@c.example.com"]
     assert app.control.inspect([*names, "drive@dead"]).ping() == dict.fromkeys(names, PONG)
+    assert list(app.control.inspect(["drive@a", "celery@a", None]).active()) == ["celery@a"]
 
 
 def test_each_unfinished_task_is_listed_once_in_celerys_terms(inspect):

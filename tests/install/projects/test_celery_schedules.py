@@ -49,6 +49,9 @@ FILES = {
         def found():
             return [name for name in sorted(app.tasks) if name in app.conf.beat_schedule]
 
+        def messages():
+            return str(frameworks.enabled()["celery"].check())
+
         def beat():
             assert [each.id for each in frameworks.enabled()["celery"].check()] == ["tenantfair.W203"] * 2
             app.loader.import_default_modules()
@@ -67,7 +70,15 @@ def test_a_module_that_only_a_later_check_imports_adds_its_schedule(tmp_path, pr
         assert project.evaluate(program) == ["checked", "tags", "urls"]
 
 
-def test_a_receiver_that_comes_too_late_for_celery_is_reported(tmp_path):
-    urls = "from shop import app; app.conf.imports = ['checked']; app.finalize(); urlpatterns = []"
+@pytest.mark.parametrize(
+    ("code", "is_late"),
+    [
+        ("app.finalize(); app.conf.imports = ['checked']", True),
+        ("app.finalize(); import checked", True),
+        ("import checked; app.finalize()", False),
+    ],
+)
+def test_a_receiver_that_comes_too_late_for_celery_is_reported(tmp_path, code, is_late):
+    urls = f"from shop import app; import tags; {code}; urlpatterns = []"
     with project_of(tmp_path, FILES | {"urls.py": urls}) as project:
-        assert "on_after_finalize" in project.manage("check").stderr
+        assert ("on_after_finalize" in project.evaluate("messages")) is is_late

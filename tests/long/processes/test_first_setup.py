@@ -7,7 +7,7 @@ from textwrap import dedent
 
 import pytest
 
-from tests.long.processes.stage import is_running, until
+from tests.long.processes.stage import is_running, require_init, until
 
 PRELUDE = """
 import atexit, os, signal, subprocess, sys, threading
@@ -157,8 +157,12 @@ def test_without_a_handler_a_hang_up_drains_the_command(stage, start):
     assert (worker.exit_code(), stage.statuses()) == (0, {"completed": 1})
 
 
-def test_an_ignored_hang_up_stays_ignored(stage, start):
-    worker = start("signal.signal(signal.SIGHUP, signal.SIG_IGN)\nmain()", ready=True)
+@pytest.mark.parametrize(("handler", "as_init"), [("SIG_IGN", False), ("SIG_DFL", True)])
+def test_an_ignored_hang_up_stays_ignored(stage, start, handler, as_init):
+    if as_init:
+        require_init()
+        stage.as_init = True
+    worker = start(f"signal.signal(signal.SIGHUP, signal.{handler})\nmain()", ready=True)
 
     os.kill(worker.pid, signal.SIGHUP)
 

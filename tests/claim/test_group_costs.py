@@ -87,6 +87,9 @@ def rows_read(measured, statement):
 
 def settle(measured):
     """Let claims take up the nudges and places of the writes so far, as those of a worker would."""
+    # For all queues, so that a claim which starts nothing visits them.
+    measured.db.execute("SELECT tenantfair_enlist(scope_key) FROM tenantfair_schedule WHERE in_ring")
+    measured.db.execute("UPDATE tenantfair_nudge SET queue_name = ''")
     while True:
         disposition = measured.claim(queues=["unused"], trace=False).call.disposition
         nudges = measured.db.execute("SELECT count(*) FROM tenantfair_nudge").fetchone()[0]
@@ -142,6 +145,19 @@ def test_a_larger_group_costs_no_more_rows(measured, shape):
     small, *others = (*found, costs(measured))
     for large in others:
         assert {name: (small[name], rows) for name, rows in large.items() if rows > small[name] + 20} == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shape", [paused, at_their_caps])
+def test_claims_go_on_past_the_members_that_cannot_start(measured, shape):
+    build(measured, 350)
+    shape(measured, 350)
+    measured.queued("z", 20)
+
+    claims = [measured.claim(1, queues=["default"]) for _ in range(12)]
+
+    assert "exhausted" not in [each.call.disposition for each in claims]
+    assert claims[-1].scopes == ["z"]
 
 
 @pytest.mark.slow

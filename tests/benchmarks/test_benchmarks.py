@@ -111,8 +111,8 @@ def test_a_quiet_task_is_measured_beside_a_flood_that_computes():
 
 def test_mails_are_measured_beside_a_wide_flood():
     with harness.start(0.15) as bench:
-        idle, waits, call = wide.measure(bench, wide.TWO_COMMANDS, 50)
-    assert (len(idle), len(waits), min(*idle, *waits, call) > 0) == (2, 2, True)
+        idle, waits = wide.measure(bench, wide.TWO_COMMANDS, 50)
+    assert (len(idle), len(waits), min(*idle, *waits) > 0) == (2, 2, True)
 
 
 def test_the_chart_draws_bars_to_scale():

@@ -210,14 +210,14 @@ def test_the_migrations_are_those_of_the_models(site: Client) -> None:
 def test_only_customers_with_refused_statements_are_reminded(customer: Any) -> None:
     from django.utils import timezone
 
-    from example_project.settings import TENANTFAIR
+    from example_project.settings import TASKS, TENANTFAIR
     from example_project.statements.models import Customer
 
     Customer.objects.create(name="Globex", slug="globex", email="books@globex.example")
     for name in ("march.csv", "april.csv"):
         customer.import_set.create(file_name=name, problem="no header", booked_at=timezone.now())
 
-    with override_settings(TENANTFAIR=TENANTFAIR):
+    with override_settings(TASKS=TASKS, TENANTFAIR=TENANTFAIR):
         drain(now=timedelta(days=1))
 
     assert [(sent.to, sent.body.count("no header")) for sent in mail.outbox] == [([customer.email], 2)]

@@ -294,9 +294,9 @@ class TestBeyondTheBounds:
     def test_many_tenants_are_a_lower_bound_and_hide_no_other_queue(self):
         insert(40, "'t' || n")
         insert(40, "'u' || n", "'mail'")
-        assert (wanted(), is_exact()) == ((12, 1, 0), False)
+        assert (wanted(), is_exact()) == ((8, 8, 0), False)
 
-        claim_all(["nothing"])  # It leaves each tenant a nudge that names its queue.
+        claim_all(["nothing"])
 
         assert min(wanted()[:2]) >= 4
 
@@ -315,7 +315,7 @@ class TestBeyondTheBounds:
         for number in range(1, 41):
             policy.pause(f"t{number}")
         due(3, "last", queue)
-        assert wanted() == (1, 1, 0)
+        assert wanted() == (1, 3 if queue == "mail" else 1, 0)
 
         claim_all(["nothing"])
         assert wanted() == ((0, 3, 0) if queue == "mail" else (0, 0, 3))

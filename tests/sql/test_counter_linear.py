@@ -76,7 +76,7 @@ def test_enqueueing_is_linear(conn: Session, write: Callable[[Session, int], Non
     few_buffers, few_moves = measured(conn, lambda: write(conn, few))
     many_buffers, many_moves = measured(conn, lambda: write(conn, few * 10))
     assert (few_moves, many_moves) == (1, 1)
-    assert many_buffers <= 11 * few_buffers
+    assert many_buffers <= 12 * few_buffers  # an index can still gain a level
     assert counts(conn) == {"a": few * 11 + 1, "b": 5_000}
 
 

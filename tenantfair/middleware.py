@@ -139,7 +139,7 @@ class _RequestTenant:
                 return (_valid(self._tenant_of(request)) or self._outer) == first
         except SynchronousOnlyOperation:
             raise
-        except Exception:
+        except Exception:  # it now fails for the first user too
             return False
 
     def _first_answer(self, user: Any, auth: Any) -> str | None:

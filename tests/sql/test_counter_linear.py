@@ -72,12 +72,12 @@ def one_by_one(conn: Session, number: int) -> None:
 )
 def test_enqueueing_is_linear(conn: Session, write: Callable[[Session, int], None], few: int) -> None:
     enqueue(conn, "a")
-    enqueue(conn, "b", 5_000)  # so that the indexes have the same height throughout
+    enqueue(conn, "b", 70_000)  # so that the indexes have the same height throughout
     few_buffers, few_moves = measured(conn, lambda: write(conn, few))
     many_buffers, many_moves = measured(conn, lambda: write(conn, few * 10))
     assert (few_moves, many_moves) == (1, 1)
-    assert many_buffers <= 12 * few_buffers  # an index can still gain a level
-    assert counts(conn) == {"a": few * 11 + 1, "b": 5_000}
+    assert many_buffers <= 11 * few_buffers
+    assert counts(conn) == {"a": few * 11 + 1, "b": 70_000}
 
 
 @pytest.mark.parametrize("statement", [FINISH_ALL, "DELETE FROM tenantfair_run"], ids=["finish", "delete"])

@@ -20,7 +20,7 @@ app = Celery(broker="tenantfair://")
 
 @app.task
 def report(tenant):
-    time.sleep(0.5)
+    time.sleep(0.5)  # the report's work
 
 
 def tenant_of(name, args, kwargs):
@@ -82,5 +82,5 @@ def release(way, tenants):
     }
     milliseconds, _ = timed(calls.get(way, lambda: enqueue_reports(tenants)))
     if way in ("tenants' pauses", "one run_after"):
-        time.sleep(max((due - timezone.now()).total_seconds(), 0))
+        time.sleep(max((due - timezone.now()).total_seconds(), 0))  # until the reports are due
     return milliseconds

@@ -108,7 +108,7 @@ pool = ThreadPoolExecutor(1)
 def give_up(context):
     pool.submit(int)
     while not context.running.monitor.control.is_asked:
-        time.sleep(0.01)
+        time.sleep(0.01)  # it works until its time limit
 
 
 def give_up_on_a_job_that_has_not_begun():
@@ -130,7 +130,7 @@ def purge(context):
         rows.pop()
         context.checkpoint({"phase": "groups"})
         while not context.should_yield():
-            time.sleep(0.01)
+            time.sleep(0.01)  # it works until its time limit
         context.yield_()
 
 

@@ -14,7 +14,8 @@ from tenantfair.management.values import integer
 HOST = "127.0.0.1"
 USER = "admin"
 CAP = 4
-WORKER_OPTIONS = ("--worker-id=worker-1",)
+WORKER_OPTIONS = ("--worker-id=worker-1", "--queue=default")
+SLOW_WORKER_OPTIONS = ("--worker-id=worker-2", "--queue=slow", "--concurrency=2")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -45,7 +46,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         with stoppable(), server() as server_url:
             _serve(server_url, _free(options.port), options.noisy, options.flood)
     except Stopped:
-        print("\nStopped; the site, the worker and the database are gone.")
+        print("\nStopped; the site, the workers and the database are gone.")
         return 0
     except (ChildFailed, PostgresError) as error:
         print(error, file=sys.stderr)
@@ -73,8 +74,8 @@ def _serve(server_url: str, port: int, noisy: int, flood: int) -> None:
         debug = {**environment, "DEBUG": "1"}
         address = f"{HOST}:{port}"
         with (
-            child("tenantfair_worker", "--queue=default", *WORKER_OPTIONS, environment=environment) as worker,
-            child("tenantfair_worker", "--queue=slow", "--concurrency=2", environment=environment) as slow,
+            child("tenantfair_worker", *WORKER_OPTIONS, environment=environment) as worker,
+            child("tenantfair_worker", *SLOW_WORKER_OPTIONS, environment=environment) as slow,
             child("traffic", environment=environment) as traffic,
             child("runserver", "--noreload", address, environment=debug, quiet=False) as web,
         ):

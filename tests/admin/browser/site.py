@@ -101,10 +101,10 @@ def reload_until(page: Page, *elements: Locator) -> None:
 
 
 def wait_for_work(page: Page) -> None:
-    """Reload the dashboard until both workers have reported, and run the long task and the flood."""
+    """Reload the dashboard until all workers have reported, and run the long task and the flood."""
     reload_until(
         page,
-        page.get_by_role("link", name="Workers: 2"),
+        page.get_by_role("link", name="Workers: 3"),
         page.locator("#tenantfair-longest tbody tr").first.get_by_text("rebuild_ledger"),
         page.locator("#tenantfair-waits tr", has_text="acme").get_by_text("at its cap"),
     )

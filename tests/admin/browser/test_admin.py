@@ -220,10 +220,10 @@ def test_who_waits_longest_and_why(operator):
 
 
 def test_which_workers_are_alive(operator):
-    operator.click("link", "Workers: 2")
+    operator.click("link", "Workers: 3")
 
     states = {name: state for _, name, state, *_ in operator.rows("#result_list")}
-    assert states == {"worker-1": "alive", "worker-1-reserve": "alive"}
+    assert states == dict.fromkeys(["worker-1", "worker-1-reserve", "worker-2"], "alive")
 
 
 def test_is_throughput_normal(operator, page):

@@ -49,6 +49,13 @@ def test_another_queues_backlog_is_passed_once_and_left_for_its_workers(domain, 
     assert domain.claim(queues=["imports"]).scopes == ["a"]
 
 
+@pytest.mark.parametrize("kind", ["queued", "ready"])
+def test_a_visited_tenant_starts_only_the_runs_of_the_claims_queues(domain, kind):
+    getattr(domain, kind)("a", queue_name="imports")
+    mail = domain.queued("a", queue_name="mail")
+    assert domain.ids(domain.claim(5, queues=["mail"]).outcomes) == mail
+
+
 def test_the_tenants_cap_holds_across_queues(domain):
     domain.policy(cap=3)
     domain.queued("a", 2, queue_name="x")
@@ -80,7 +87,8 @@ def test_an_admitted_run_behind_hundreds_of_a_paused_queue_is_not_parked_away(do
     last = domain.ready("a", wake=-1, queue_name="mail")
     domain.options(paused_queues='["bulk"]')
 
-    assert domain.claim(queues=["other"]).outcomes == []
+    passed = domain.claim(queues=["bulk"])
+    assert (set(passed.visited), passed.outcomes) == ({"a"}, [])
     assert domain.ids(domain.claim(5, queues=["mail"]).outcomes) == last
 
 

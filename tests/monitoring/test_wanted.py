@@ -296,7 +296,10 @@ class TestBeyondTheBounds:
         insert(40, "'u' || n", "'mail'")
         assert (wanted(), is_exact()) == ((8, 8, 0), False)
 
-        claim_all(["nothing"])
+        with connection.cursor() as cursor:  # as after a write that frees a slot
+            cursor.execute("UPDATE tenantfair_nudge SET queue_name = ''")
+        assert wanted() == (12, 1, 0)
+        claim_all(["nothing"])  # It leaves each tenant a nudge that names its queue.
 
         assert min(wanted()[:2]) >= 4
 

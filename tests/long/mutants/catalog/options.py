@@ -134,7 +134,7 @@ MUTANTS = (
         "queue-filter",
         "A claim for some queues admits no run of another.",
         SqlFunction("tenantfair_queue_head", "lane.queue_name = ANY (p_request.queues)", "true"),
-        "claim/test_queues.py::test_another_queues_backlog_is_passed_once_and_left_for_its_workers[queued]",
+        "claim/test_queues.py::test_a_visited_tenant_starts_only_the_runs_of_the_claims_queues[queued]",
     ),
     Mutant(
         "queue-filter-admitted",

@@ -79,7 +79,7 @@ def test_roles_keep_working_after_the_upgrade(released):
     policy.put_default(3, using=released)
     assert policy.inspect("acme", using=released).cap == 2
     execute(released, "SET ROLE tf_doctor")
-    assert [finding.id for finding in doctor.examine(released).findings if finding.severity == "error"] == []
+    assert doctor.examine(released).count(doctor.Severity.GRAVE) == 0
     execute(released, "SET ROLE tf_web")
     assert runs.get(kept, using=released).result == 2
     assert runs.status(kept, tenant_id="acme", using=released).has_ended

@@ -1,6 +1,7 @@
 """A cancelled task gets CANCEL_GRACE, and its tenant cannot fill the reserve meanwhile."""
 
 import math
+from unittest.mock import Mock
 
 import pytest
 
@@ -79,7 +80,7 @@ def test_a_drain_or_the_time_limit_ends_the_grace(rig, end):
 
 @pytest.mark.parametrize(("tenant", "follows"), [("acme", True), ("globex", False)])
 def test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_does(rig, tenant, follows):
-    rig.lose(rig.start())
+    rig.start("flood")
     runs.cancel(rig.start().lease.run_id)
     rig.context.threads.pool.last_end = math.inf
 
@@ -94,6 +95,17 @@ def test_one_cancel_starts_no_task_process(rig):
     rig.lose(rig.start())
 
     assert not rig.start().follows_cancel
+
+
+@pytest.mark.parametrize("reserve", ["here", "in another process", "off"])
+def test_after_one_cancel_only_the_last_thread_of_a_reserve_is_isolated(rig, reserve):
+    rig.start("flood")
+    rig.lose(rig.start())
+    rig.context.threads.kept = 0 if reserve == "off" else 2
+    if reserve == "in another process":
+        rig.context.threads.board = Mock(read=lambda: Mock(is_idle=False))
+
+    assert rig.start().follows_cancel is (reserve == "here")
 
 
 def test_any_start_that_follows_no_end_finds_a_second_cancel(rig):

@@ -105,6 +105,15 @@ def test_the_caller_and_the_receivers_each_have_their_scope(heard, name, own):
     assert {account for each in heard for account in each} == {"acme"}
 
 
+def test_one_cancel_of_the_callers_and_other_tenants_runs_keeps_each_scope(heard):
+    for owner in ("acme", "globex", "acme"):
+        runs.enqueue(echo, tenant_id=owner)
+    with scoped("globex"), tenant("globex"):
+        runs.cancel_many(task=echo)
+        assert scopes() == ["globex"] * 4
+    assert sorted(heard) == [["acme"] * 4, ["globex"] * 4]
+
+
 @pytest.mark.parametrize("is_rolled_back", [False, True])
 def test_a_revoke_stays_in_the_callers_transaction(heard, is_rolled_back):
     result = delay()

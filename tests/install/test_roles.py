@@ -69,7 +69,9 @@ def test_roles_keep_working_after_the_upgrade(released):
     policy.synchronize(released)
     assert claim.sweep(using=released).lost == 0
     assert claim.due_work_exists(using=released)
-    assert claim.claim_due(1, queues=["other"], using=released).leases == []
+    passed = claim.claim_due(1, queues=["other"], using=released)
+    assert passed.call.inspections
+    assert passed.leases == []
     assert [outcome.result for outcome in drain(using=released)] == [2]
     ended = {name: [] for name in ("claim_token", "run_id", "done", "total", "message", "detail", "ended")}
     Database(released).execute("progress_write", ended)

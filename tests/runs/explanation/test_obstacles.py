@@ -9,7 +9,7 @@ from tenantfair import doctor, policy, runs
 from tenantfair.runs.explanation import diagnosis
 from tests.support.admin_pages import page_of, partition_url, person
 from tests.support.factories import claim, policy_in_force, run_in
-from tests.support.monitoring.blockers import open_plan_change, read_only
+from tests.support.monitoring.blockers import open_plan_change, read_only, read_only_client
 from tests.support.monitoring.figures import add_runs, ago
 from tests.support.monitoring.worker_rows import report_worker
 from tests.support.tasks import echo
@@ -147,8 +147,9 @@ def test_a_wait_for_full_workers_names_a_separate_queue():
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_read_only_role_is_told_to_start_a_worker():
+@pytest.mark.parametrize("whose", ["role", "client"])
+def test_a_read_only_role_or_client_is_told_to_start_a_worker(whose):
     add_runs("acme", wake_at=ago(600))
-    with read_only("ROLE CURRENT_USER IN DATABASE"):
+    with read_only("ROLE CURRENT_USER IN DATABASE") if whose == "role" else read_only_client():
         assert runs.explain_tenant("acme").advice.startswith("Start a worker")
         assert "read-only" not in stalls()

@@ -1,6 +1,7 @@
 """States of the database in which no run starts."""
 
 from contextlib import contextmanager
+from unittest import mock
 
 from django.db import connection
 
@@ -18,6 +19,17 @@ def read_only(whose="DATABASE"):
             yield
         finally:
             session.execute(f"{alter} RESET default_transaction_read_only")
+            connection.close()
+
+
+@contextmanager
+def read_only_client():
+    """Connect anew, with an option that refuses this client's writes."""
+    with mock.patch.dict(connection.settings_dict["OPTIONS"], options="-c default_transaction_read_only=on"):
+        connection.close()
+        try:
+            yield
+        finally:
             connection.close()
 
 

@@ -48,7 +48,7 @@ class HeldLease:
     was_locked_out: bool = False
     # Whether its run is cancelled or deleted, and so has CANCEL_GRACE. Never set without that setting.
     is_cancelled: bool = False
-    # Whether several cancelled tasks of its tenant still had threads when it was claimed.
+    # Whether too many cancelled tasks of its tenant still had threads when it was claimed.
     follows_cancel: bool = False
     # What the attempt has done to a process. Its tenant is marked before its outcome is stored.
     harm: Harm | None = None

@@ -91,7 +91,9 @@ def test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_do
     assert rig.stuck_after(4) == [second] * follows
 
 
-def test_one_cancel_starts_no_task_process(rig):
+@pytest.mark.parametrize("reserve", [1, 3])
+def test_one_cancel_starts_no_task_process(rig, reserve):
+    rig.context.threads.kept = reserve
     rig.lose(rig.start())
 
     assert not rig.start().follows_cancel

@@ -54,8 +54,6 @@ def test_a_data_only_restore_loses_nothing(tmp_path, is_superuser):
     for model, rows in zip(models, before, strict=True):
         assert rows
         assert all(row in model.objects.values() for row in rows)
-    grave = {each.id for each in doctor.examine().findings if each.severity is doctor.Severity.GRAVE}
-    assert grave <= {"stalled"}  # no worker runs here
-    assert policy.inspect("acme").cap == 2
+    assert (doctor.examine().count(doctor.Severity.GRAVE), policy.inspect("acme").cap) == (0, 2)
     PeriodicTask.objects.create(tenant="acme", name="next", task=echo.module_path, every=60)
     assert [outcome.lease.run_id for outcome in drain()] == [run_id]

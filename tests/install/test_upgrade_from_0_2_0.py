@@ -3,6 +3,7 @@
 Some tests let later releases use the same features.
 """
 
+import time
 from typing import get_args
 
 import pytest
@@ -71,7 +72,7 @@ def objects(alias):
 def test_everything_that_was_stored_reads_the_same_after_the_upgrade_and_after_going_back(
     old, new, aliases, release
 ):
-    alias = aliases["default"]
+    alias, began = aliases["default"], time.monotonic()
     raised = old("populate")
     released, released_objects, released_counts = old("read_back"), objects(alias), row_counts(alias)
     assert {run["state"] for run in released["default"]["runs"]} == set(get_args(runs.State))
@@ -87,8 +88,8 @@ def test_everything_that_was_stored_reads_the_same_after_the_upgrade_and_after_g
     assert [schema.problems(each) for each in aliases.values()] == [[], []]
     assert without_additions(row_counts(alias), released_counts) == released_counts
     assert without_additions(new("read_back"), released) == released
-    # No worker runs here, so the due runs are stalled once the test has taken a minute.
-    assert set(new("grave_findings")) <= {"stalled"}
+    # No worker serves the due runs, so the test's own duration must not count as a stall.
+    assert new("grave_findings", time.monotonic() - began) == []
     assert new("open_the_admin") == [200]
 
     migrate_both(aliases, LAST_MIGRATIONS[release])

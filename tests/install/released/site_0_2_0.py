@@ -316,11 +316,12 @@ def result_of(run_id):
     }
 
 
-def grave_findings():
+def grave_findings(waited=None):
+    limits = doctor.Limits(stalled_after=doctor.Limits().stalled_after + waited) if waited else None
     return [
         finding.id
         for alias in ALIASES
-        for finding in doctor.examine(alias).findings
+        for finding in doctor.examine(alias, limits).findings
         if finding.severity is doctor.Severity.GRAVE
     ]
 

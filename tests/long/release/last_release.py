@@ -21,10 +21,7 @@ from tests.support.skips import is_expected
 EXCUSED = Path(__file__).with_name("excused.toml")
 REASONS = ("reads internals", "reads wording", "expected a wrong result")
 # Private names that have changed since. The tests are rewritten, or whole files could not be imported.
-RENAMED = {
-    # The benchmarks' adapter also runs on 0.5.0, where the class has not moved. Both have this import.
-    "worker.connections.own import WorkerConnections": "worker.databases import WorkerConnections",
-}
+RENAMED = {}
 # These compare the release's own manual and layout with the code. Its manual's examples do run.
 LEFT_OUT = (
     "tests/conventions/test_import_direction.py",

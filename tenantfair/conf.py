@@ -98,7 +98,7 @@ class Settings:
     tenant_model: str | None = None
     admin_schemas: tuple[str, ...] | None = None
     share: Share = "starts"
-    reserve: int | Literal["auto"] | None = None
+    reserve: int | Literal["auto", "small"] | None = None
     reserve_process: bool = False
     default_rate: str | None = None
     default_burst: int | None = None
@@ -352,8 +352,8 @@ def _seconds(low: float, high: float, key: str, value: object) -> float:
 
 
 def _reserve(key: str, value: object) -> object:
-    if value != "auto" and not is_integer(value, 0, 999):
-        raise _refused(key, 'an integer in 0..999, or "auto"', value, "convert a number with int()")
+    if value not in ("auto", "small") and not is_integer(value, 0, 999):
+        raise _refused(key, 'an integer in 0..999, "small", or "auto"', value, "convert a number with int()")
     return value
 
 

@@ -16,7 +16,9 @@ from tests.test_conf import reading
 
 @pytest.mark.parametrize("version", defaults.BY_VERSION)
 def test_it_equals_the_keys_that_the_reference_shows(version):
-    rows = table(DOCS / "reference/settings.md", f"Version {version}")
+    rows = [
+        row for each in ("0.6", version) for row in table(DOCS / "reference/settings.md", f"Version {each}")
+    ]
     shown = {row[0].strip("`"): literal_eval(row[1].strip("`")) for row in rows}
 
     assert shown == defaults.BY_VERSION[version]

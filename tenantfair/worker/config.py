@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -21,6 +22,7 @@ _MOST_AHEAD: Final = 80
 # With fewer threads, a default reserve would leave a third of the worker idle, or more.
 _FEWEST_FOR_RESERVE: Final = 4
 _MOST_AUTOMATIC_RESERVE: Final = 10
+_THREADS_PER_SMALL_RESERVE: Final = 7
 
 
 def worker_log(worker_id: str) -> EventLog:
@@ -47,7 +49,7 @@ class WorkerConfig:
     metrics_address: tuple[str, int] | None
     on_event: Callable[..., None] | None = None
     queues: tuple[str, ...] | None = None
-    # None stands for the default or for "auto": see `reserve_under()`.
+    # None stands for the default, "small" or "auto": see `reserve_under()`.
     reserve: int | None = None
     max_rss: int | None = None
     event_loop: bool = False
@@ -105,6 +107,9 @@ class WorkerConfig:
         # An idle thread costs nothing, but a process pool is sized by the machine's cores and memory.
         if self.settings.reserve == "auto" and self.pool == "threads":
             return min(self.concurrency // 2, _MOST_AUTOMATIC_RESERVE)
+        if self.settings.reserve == "small" and self.pool == "threads":
+            kept = math.ceil(self.concurrency / _THREADS_PER_SMALL_RESERVE)
+            return min(kept, self.concurrency - 1, _MOST_AUTOMATIC_RESERVE)
         return 0 if self.concurrency < _FEWEST_FOR_RESERVE else max(self.concurrency // 10, 1)
 
     def naming_database(self, alias: str | None = None) -> AbstractContextManager[None]:

@@ -74,6 +74,7 @@ class _RequestTenant:
         self._first_attributes = {
             name: getattr(request, name) for name in ("user", "auth") if hasattr(request, name)
         }
+        self._first_session = _session_key(request)
         # One tuple, because the threads of a request may ask at the same time.
         self._last = self._first = (*self._credentials(), tenant_id)
 
@@ -92,7 +93,7 @@ class _RequestTenant:
         (user, auth), (last_user, last_auth, tenant_id) = self._credentials(), self._last
         if user is last_user and auth is last_auth:
             return tenant_id
-        ask = partial(self._ask_again, user, auth, tenant_id)
+        ask = partial(self._ask_again, user, auth, last_auth, tenant_id)
         with tenant_from(tenant_id):  # for a lazy user whose lookup reads the current tenant
             try:
                 return ask()
@@ -103,7 +104,7 @@ class _RequestTenant:
         user, auth = getattr(self._request, "user", None), getattr(self._request, "auth", None)
         return user, None if auth is user else auth
 
-    def _ask_again(self, user: Any, auth: Any, earlier: str | None) -> str | None:
+    def _ask_again(self, user: Any, auth: Any, last_auth: Any, earlier: str | None) -> str | None:
         request: Any = self._request
         # Django Ninja stores its user there, and leaves `request.user` to the session.
         if is_in_auth := _is_signed_in(auth):
@@ -116,45 +117,62 @@ class _RequestTenant:
                     found = self._tenant_of(request)
         except SynchronousOnlyOperation:
             raise
-        except Exception as error:  # the view may have deleted the token, or not yet created the account
-            first = self._first_answer(user, auth)
-            if _is_refusal(error) and self._is_about_the_new_user(first):
+        except Exception as error:
+            # Neither answer is kept, because the next call may succeed.
+            if self._keeps_first_answer(user, auth):
+                return self._first[2]
+            self._last = object(), auth, None  # so that signing out brings no earlier answer back
+            if self._must_raise(error, user, auth):
                 raise
-            return first  # it is not kept, because the next call may succeed
-        # A view that signs its user out may still enqueue for that account.
-        tenant_id = _valid(found) or (self._first_answer(user, auth) if is_signed_in else earlier)
+            return None
+        if (tenant_id := _valid(found)) is None:
+            if not is_signed_in and (auth is None or auth is last_auth):
+                tenant_id = earlier  # a view that signs its user out may still enqueue for that account
+            else:
+                tenant_id = self._first[2] if self._keeps_first_answer(user, auth) else self._outer
         self._last = user, auth, tenant_id
         return tenant_id
 
-    def _is_about_the_new_user(self, first: str | None) -> bool:
-        """Return whether a refusal is not just the effect of the view's own writes."""
-        if first is None:
-            return hasattr(self._request, "auth")  # after `login()`, the account may be yet to come
+    def _must_raise(self, error: Exception, user: Any, auth: Any) -> bool:
+        """Return whether an error refuses the user. After a sign-up, it may only mean "no account yet"."""
+        first_user, _, first = self._first
+        was_anothers = _is_signed_in(first_user) and not self._is_first_user(user, auth)
+        has_tenant = (self._outer if was_anothers else first) is not None
+        return has_tenant or (_is_refusal(error) and hasattr(self._request, "auth"))
+
+    def _is_first_user(self, user: Any, auth: Any) -> bool:
+        first_user, first_auth, _ = self._first
+        # A new credential beside the session's user is Ninja's, and decides instead of that user.
+        is_by_auth = user is first_user and auth is not None and auth is not first_auth
+        return _is_signed_in(first_user) and first_user == (auth if is_by_auth else user)
+
+    def _keeps_first_answer(self, user: Any, auth: Any) -> bool:
+        """Return whether the function has accepted this same user, and fails only for the view's writes."""
+        first = self._first[2]
+        # After `login()`, a lazy first user would load the new one from the session.
+        is_same_session = _session_key(self._request) == self._first_session
+        if first is None or not (is_same_session and self._is_first_user(user, auth)):
+            return False
         request: Any = copy(self._request)
         for name in ("user", "auth"):
             vars(request).pop(name, None)
         vars(request).update(self._first_attributes)
         try:
             with tenant_from(self._outer):
-                return (_valid(self._tenant_of(request)) or self._outer) == first
+                return (_valid(self._tenant_of(request)) or self._outer) != first
         except SynchronousOnlyOperation:
             raise
-        except Exception:  # it now fails for the first user too
-            return False
-
-    def _first_answer(self, user: Any, auth: Any) -> str | None:
-        """Return the tenant that the view began with, unless it is that of another signed-in user."""
-        first_user, first_auth, tenant_id = self._first
-        if not _is_signed_in(first_user):
-            return tenant_id
-        # A new credential beside the session's user is Ninja's, and decides instead of that user.
-        is_by_auth = user is first_user and auth is not None and auth is not first_auth
-        return tenant_id if first_user == (auth if is_by_auth else user) else self._outer
+        except Exception:  # it now fails for the first credentials too
+            return True
 
 
 def _is_refusal(error: Exception) -> bool:
     """Return whether Django or an API framework answers this error with a status of its own."""
     return isinstance(error, BadRequest | Http404 | PermissionDenied) or hasattr(error, "status_code")
+
+
+def _session_key(request: HttpRequest) -> object:
+    return getattr(getattr(request, "session", None), "session_key", None)
 
 
 def _is_signed_in(user: object) -> bool:

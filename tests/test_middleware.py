@@ -1,13 +1,14 @@
 """A view enqueues for the user whom it sees, also if it authenticates that user itself."""
 
+from contextlib import suppress
 from unittest.mock import Mock
 
 import pytest
 from asgiref.sync import async_to_sync
-from django.contrib.auth import logout
+from django.contrib.auth import alogin, login, logout
 from django.contrib.auth.models import AnonymousUser, User
 from django.core.exceptions import PermissionDenied
-from django.http import JsonResponse
+from django.http import Http404, JsonResponse
 from django.test import AsyncClient, Client
 from django.urls import path
 from django.utils.functional import SimpleLazyObject
@@ -73,6 +74,22 @@ def sign_out(request):
     return enqueue(request)
 
 
+def sign_in(request):
+    login(request, User.objects.get(username="owner"))
+    return enqueue(request)
+
+
+async def sign_in_async(request):
+    await alogin(request, await User.objects.aget(username="owner"))
+    return JsonResponse(await enqueue_async(request))
+
+
+def sign_up(request):
+    login(request, User.objects.create(username="new"))
+    echo.using(tenant="globex").enqueue()
+    return JsonResponse({})
+
+
 api = NinjaAPI()
 api.get("/sync", auth=Bearer())(enqueue)
 api.get("/key", auth=lambda request: {"account": "acme"})(enqueue)
@@ -82,6 +99,10 @@ urlpatterns = [
     path("rest", api_view()(authentication_classes([Token, SessionAuthentication])(enqueue))),
     path("ninja/", api.urls),
     path("sign-out", sign_out),
+    path("sign-in", sign_in),
+    path("sign-in-async", sign_in_async),
+    path("sign-up", sign_up),
+    path("plain", enqueue),
 ]
 
 
@@ -148,9 +169,16 @@ def tenants_seen(rf, settings):
 
 
 @pytest.mark.parametrize("failure", [None, User.DoesNotExist, AttributeError, AuthenticationFailed])
-@pytest.mark.parametrize("first_user", [AnonymousUser(), User(pk=1)])
-def test_the_first_answer_applies_if_the_second_question_fails(tenants_seen, failure, first_user):
-    assert tenants_seen(["acme", *[failure] * 4], first_user, User(pk=1), "token") == ["acme"] * 2
+def test_a_user_keeps_their_own_first_answer_after_the_views_writes(tenants_seen, failure):
+    assert tenants_seen(["acme", *[failure] * 4], User(pk=1), User(pk=1), "token") == ["acme"] * 2
+
+
+def test_a_visitors_answer_does_not_apply_even_if_the_function_now_fails_for_everyone(tenants_seen):
+    assert tenants_seen(["acme", None, None], AnonymousUser(), User(pk=1), "token") == [None] * 2
+
+
+def test_a_refused_token_does_not_get_the_tenant_of_its_users_session(tenants_seen):
+    assert tenants_seen(["acme", None, "acme"], User(pk=1), User(pk=1), "token") == [None] * 2
 
 
 @pytest.mark.parametrize("failure", [None, User.DoesNotExist])
@@ -185,3 +213,52 @@ def test_the_function_can_refuse_a_credential_that_the_request_lacked_at_first(t
 
     with pytest.raises(PermissionDenied):
         tenants_seen(by_header, AnonymousUser(), AnonymousUser(), {"account": "acme"})
+
+
+class NoMember(Exception):
+    pass
+
+
+@pytest.fixture(params=[None, User.DoesNotExist, NoMember, PermissionDenied, Http404, AuthenticationFailed])
+def refusal(request, monkeypatch):
+    """Serve the site of globex to visitors and to its members. Return the error that others get."""
+
+    def members_only(http):
+        # Through the session, so that the lazy user is not loaded before `login()`.
+        has_session = "_auth_user_id" in http.session
+        if getattr(http, "auth", None) is None and not has_session:
+            return "globex"
+        if own_account(http) == "globex":
+            return "globex"
+        if request.param:
+            raise request.param
+        return None
+
+    own_account = account_of
+    monkeypatch.setitem(globals(), "account_of", members_only)
+    return request.param or InvalidTask
+
+
+IN_THE_VIEW = [
+    "/rest",
+    "/ninja/sync",
+    "/ninja/key",
+    "/ninja/async",
+    "/ninja/read-first",
+    "/sign-in",
+    "/sign-in-async",
+]
+
+
+def test_a_refused_user_enqueues_nothing_however_they_sign_in(get, refusal):
+    attempts = [(url, "owner", session) for url in IN_THE_VIEW for session in (None, "support")]
+    for attempt in [*attempts, ("/plain", None, "owner"), ("/rest", None, "owner")]:
+        with suppress(refusal, InvalidTask):
+            assert get(*attempt).status_code in (401, 403, 404), attempt
+        assert not Run.objects.exists(), attempt
+
+    assert get("/plain").json() == get("/rest", "support").json() == {"tenant": "globex"}
+
+
+def test_a_sign_up_can_name_its_tenant(get, refusal):
+    assert (get("/sign-up").status_code, Run.objects.get().tenant_id) == (200, "globex")

@@ -20,6 +20,7 @@ from tenantfair.exceptions import DoNotRetry
 from tenantfair.execution import execute
 from tenantfair.middleware import TenantMiddleware
 from tenantfair.signals import runs_cancelled
+from tenantfair.tenants import current_tenant
 from tenantfair.worker import Worker
 
 
@@ -54,6 +55,7 @@ def account_of(request):
 def enqueue_after_rotating_the_token():
     def view(request):
         request.user, request.auth = User.objects.get(first_name="old"), "old"
+        current_tenant()  # the function cannot tell a deleted token from a refused one
         User.objects.filter(first_name="old").update(first_name="new")
         return HttpResponse(runs.cancel(notify.enqueue().id).tenant_id)
 

@@ -13,6 +13,8 @@ from contextvars import copy_context
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.urls import get_script_prefix, get_urlconf, set_script_prefix, set_urlconf
+from django.utils import timezone, translation
 
 from tenantfair.db import dedicated
 from tenantfair.db.tenant_schemas import schema_restored, with_current_schema
@@ -34,16 +36,34 @@ def call_in_thread(function: Callable[[], object]) -> None:
         for each in connections.all(initialized_only=True)
         if each.connection is not None and not each.autocommit
     ]
+    as_caller = _with_locale_and_urls(with_current_schema(function))
     with ExitStack() as stack, ThreadPoolExecutor(1) as thread:
         for connection in shared:
             connection.inc_thread_sharing()
             stack.callback(connection.dec_thread_sharing)
         try:
-            job = thread.submit(copy_context().run, _call, with_current_schema(function), shared)
+            job = thread.submit(copy_context().run, _call, as_caller, shared)
         except RuntimeError:  # the interpreter is exiting
             copy_context().run(function)
         else:
             job.result()
+
+
+def _with_locale_and_urls(function: Callable[[], object]) -> Callable[[], None]:
+    """Return a function that calls `function` with this thread's language, time zone and URLs.
+
+    The project's own `Local`s are not passed on, because one may hold the caller's scope in a mutable object.
+    """
+    language, zone = translation.get_language(), timezone.get_current_timezone()
+    prefix, urlconf = get_script_prefix(), get_urlconf()
+
+    def call() -> None:
+        set_script_prefix(prefix)
+        set_urlconf(urlconf)
+        with translation.override(language), timezone.override(zone):
+            function()
+
+    return call
 
 
 def _call(function: Callable[[], object], shared: list[BaseDatabaseWrapper]) -> None:

@@ -72,6 +72,7 @@ class CallControl:
         self.thread: int | None = None
         # That of a coroutine's event loop, unless that is shared.
         self.loop_thread: int | None = None
+        # `STOP_GRACE` counts from `asked_at`, which the worker moves ahead for `CANCEL_GRACE`.
         self.is_asked, self.asked_at = False, 0.0
         # The worker has recorded an outcome without waiting for the call to end.
         self.is_abandoned = False

@@ -3,7 +3,7 @@
 A cancel frees the tenant's slot at once, but with CANCEL_GRACE the task keeps its thread. A tenant that
 cancels and enqueues in a loop would so get every thread. From its second cancelled task on, its next runs are
 isolated instead, because a task process stops at once. One cancel is not worth the memory of those processes,
-unless the next run takes the reserve's last thread.
+unless the next run takes a thread of the reserve.
 """
 
 from __future__ import annotations
@@ -63,6 +63,8 @@ def note_cancels(context: Context, claimed: Sequence[HeldLease]) -> None:
             with suppress(Error), context.connections.deadline(DISPATCHER):  # the next claim reports it
                 check(context, own)
     cancelling = Counter(held.lease.tenant_id for held in context.leases.in_grace())
-    fills_reserve = threads.board is None and threads.kept > 0 and threads.pool.idle == 0
+    uses_reserve = threads.board is None and threads.pool.idle < threads.kept
     for held in claimed:
-        held.follows_cancel = cancelling[held.lease.tenant_id] >= (1 if fills_reserve else 2)
+        # A lease that was claimed ahead gets no thread of the reserve.
+        is_on_reserve = uses_reserve and held.has_thread
+        held.follows_cancel = cancelling[held.lease.tenant_id] >= (1 if is_on_reserve else 2)

@@ -4,8 +4,12 @@ import threading
 from contextlib import contextmanager
 
 import pytest
+from asgiref.local import Local
 from celery.signals import task_revoked
 from django.db import connection, transaction
+from django.test.utils import override_script_prefix
+from django.urls import reverse
+from django.utils import timezone, translation
 from django_multitenant.utils import get_current_tenant, set_current_tenant
 from django_scopes import get_scope, scope
 
@@ -135,3 +139,20 @@ def test_a_task_in_the_callers_thread_leaves_it_the_scopes_of_the_libraries(sett
         echo.using(tenant="acme").enqueue()
         drain()
         assert (scopes()[:2], heard) == (["globex"] * 2, [["acme"] * 4])
+
+
+@pytest.mark.parametrize("name", [name for name in CALLS if name != "reap"])
+def test_receivers_have_the_callers_language_zone_and_prefix_and_cannot_clear_its_local(
+    heard, name, monkeypatch
+):
+    def of_request():
+        own.account = None
+        return translation.get_language(), timezone.get_current_timezone_name(), reverse("admin:index")
+
+    own = Local()
+    own.account = "globex"
+    monkeypatch.setitem(globals(), "scopes", of_request)
+    with translation.override("de"), timezone.override("Asia/Tokyo"), override_script_prefix("/shop/"):
+        CALLS[name]()
+
+    assert (set(heard), own.account) == ({("de", "Asia/Tokyo", "/shop/admin/")}, "globex")

@@ -235,3 +235,38 @@ def test_a_scheduled_command_fails_only_by_its_exit_code(recipes, end, outcome):
     with patch("django.contrib.sessions.backends.db.SessionStore.clear_expired", side_effect=end) as clear:
         assert type(drain(now="25h")[0]) is outcome
     assert clear.called
+
+
+def test_a_payout_that_has_timed_out_ignores_a_late_approval_after_an_operators_retry():
+    with files_of("tasks/long-tasks.md", "Wait for a signal"):
+        pay_out = sys.modules["shop.approvals"].pay_out
+        run_id = runs.enqueue(pay_out, args=[100], tenant_id="acme", retry_limit=0)
+        with patch("builtins.print", side_effect=OSError):
+            drain(now="4 days")
+        runs.retry(run_id)
+        runs.signal(run_id, {"approved": True})
+        drain()
+
+    assert runs.get(run_id).result == 0
+
+
+browsing = threading.local()
+
+
+@task(retry_limit=0)
+def name_the_browser():
+    from playwright.sync_api import sync_playwright
+
+    with sync_playwright() as playwright:
+        browsing.name = playwright.chromium.name
+    return browsing.name
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_task_that_stops_playwright_can_start_it_in_each_run(monkeypatch):
+    monkeypatch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "1")
+    ids = [runs.enqueue(name_the_browser, tenant_id="acme") for _ in range(3)]
+
+    Worker(until_idle=True, concurrency=1).run()
+
+    assert [runs.get(each).result for each in ids] == ["chromium"] * 3

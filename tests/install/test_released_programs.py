@@ -29,7 +29,13 @@ RESULTS = {
         "save_the_same_checkpoint_in_each_attempt": "completed",
         "answer_after_the_wait_has_failed": ["yes"],
     },
-    "0.6.0": {"start_a_loop_beside_the_browser": [1, "fetched", "notified"]},
+    "0.6.0": {
+        "start_a_loop_beside_the_browser": [1, "fetched", "notified"],
+        "refuse_another_customers_token": None,
+        "write_a_mail_about_a_cancel": ["de", "Asia/Tokyo", "/shop/"],
+        "clean_up_behind_a_long_job": "cleaned",
+        "serve_quiet_tenants_after_two_cancels": "quiet",
+    },
 }
 
 
@@ -58,5 +64,8 @@ def test_the_records_that_0_6_0_has_cached_still_load(tmp_path):
 
     records = pickle.loads(bytes.fromhex(cached))
 
-    assert list(map(type, records)) == [runs.RunView, runs.Status, runs.BatchView, runs.Explanation]
+    assert list(map(type, records)) == [
+        *(runs.RunView, runs.Status, runs.BatchView, runs.Explanation),
+        *(runs.BulkResult, runs.PruneResult, runs.RemovalResult, runs.Settlement),
+    ]
     assert repr(records) == shown

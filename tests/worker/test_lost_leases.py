@@ -1,11 +1,14 @@
 """A cancelled task gets CANCEL_GRACE, and its tenant cannot fill the reserve meanwhile."""
 
 import math
+from concurrent.futures import Future
 from unittest.mock import Mock
 
 import pytest
 
 from tenantfair import claim, policy, runs
+from tenantfair.execution.leftovers.attempts import _cancel_blocked_jobs
+from tenantfair.execution.leftovers.owners import Owner
 from tenantfair.worker import lost_leases
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.timeouts import Timeouts
@@ -91,16 +94,29 @@ def test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_do
     assert rig.stuck_after(4) == [second] * follows
 
 
-@pytest.mark.parametrize("reserve", [1, 3])
-def test_one_cancel_starts_no_task_process(rig, reserve):
+@pytest.mark.parametrize(("reserve", "is_isolated"), [(1, False), (2, True), (3, True)])
+def test_one_cancel_isolates_only_a_run_that_takes_a_reserved_thread(rig, reserve, is_isolated):
     rig.context.threads.kept = reserve
     rig.lose(rig.start())
 
-    assert not rig.start().follows_cancel
+    assert rig.start().follows_cancel is is_isolated
+
+
+def test_one_cancel_isolates_no_run_that_was_claimed_ahead(rig):
+    rig.context.threads.kept = 3
+    rig.lose(rig.start())
+    runs.enqueue(echo, tenant_id="acme")
+    (held,) = rig.context.leases.take(
+        claim.claim_due(1, allow_in_transaction=True).leases, have_threads=False
+    )
+
+    lost_leases.note_cancels(rig.context, [held])
+
+    assert not held.follows_cancel
 
 
 @pytest.mark.parametrize("reserve", ["here", "in another process", "off"])
-def test_after_one_cancel_only_the_last_thread_of_a_reserve_is_isolated(rig, reserve):
+def test_after_one_cancel_the_last_thread_is_isolated_only_if_it_is_reserved(rig, reserve):
     rig.start("flood")
     rig.lose(rig.start())
     rig.context.threads.kept = 0 if reserve == "off" else 2
@@ -126,3 +142,19 @@ def test_a_cancelled_task_that_is_stuck_keeps_a_serial_key_only_for_the_freeze_t
     assert not rig.timeouts.has_waited_too_long
     rig.stuck_after(60)
     assert rig.timeouts.has_waited_too_long is bool(key)
+
+
+@pytest.mark.parametrize("end", ["grace", "drain"])
+def test_a_cancelled_tasks_job_may_wait_for_its_pool_until_the_grace_ends(rig, end):
+    rig.lose(held := rig.start())
+    owner = Owner(held.monitor.control, "key", jobs={job := Future()})
+
+    def is_cancelled_after(seconds):
+        rig.stuck_after(seconds)
+        _cancel_blocked_jobs(owner)
+        return job.cancelled()
+
+    assert not is_cancelled_after(3000)
+    if end == "drain":
+        rig.context.leases.draining.set()
+    assert is_cancelled_after(2.5 if end == "drain" else 601.5)

@@ -106,6 +106,7 @@ class Timeouts(Service):
             if not _may_go_on(held):
                 stopping.began_at = min(stopping.began_at, held.monitor.control.now())
             waited = held.monitor.control.now() - stopping.began_at
+            held.monitor.control.asked_at = time.monotonic() - waited
             if not stopping.is_interrupted and waited >= grace * _INTERRUPT_SHARE:
                 stopping.is_interrupted = True
                 if self.config.owns_process and held.monitor.control.is_interruptible:

@@ -28,6 +28,8 @@ from tenantfair.models import Run
 
 if __version__ != "0.4.0":
     from programs_0_5_0 import *  # noqa: F403
+if __version__ not in ("0.4.0", "0.5.0"):
+    from programs_0_6_0 import *  # noqa: F403
 
 
 @task(unique_key=lambda: "index")
@@ -55,6 +57,12 @@ def fill_a_cache():
     (run,) = runs.batch_runs(batch_id)
     status = runs.status(run.run_id, tenant_id="cached")
     records = run, status, runs.get_batch(batch_id), runs.explain(run.run_id)
+    records += (
+        runs.cancel_many(tenant_id="cached"),
+        runs.prune(older_than="1d"),
+        runs.remove_tenant("cached"),
+        runs.settle([]),
+    )
     return pickle.dumps(records).hex(), repr(records)
 
 

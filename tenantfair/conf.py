@@ -58,6 +58,8 @@ ClaimCommits = Literal["synchronous", "asynchronous"]
 class Settings:
     """The validated contents of `settings.TENANTFAIR`. Durations are seconds and sizes are bytes."""
 
+    # What DEFAULTS selects is in the other fields. The version itself only chooses the advice.
+    defaults: str | None = field(default=None, compare=False)
     tenant_mode: TenantMode = "required"
     engine: EngineName = "tenant_fair"
     default_max_active_runs: int | None = None
@@ -105,6 +107,7 @@ class Settings:
     default_max_backlog: int | None = None
     queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
     queue_limits: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
+    queue_turns: tuple[str, ...] = ()
     # As configured: `tenantfair.periodic` validates each entry by itself, so that a bad one stops no other.
     periodic: dict[str, Any] = field(default_factory=dict, hash=False)
     retention: dict[str, float] = field(default_factory=dict, hash=False)
@@ -170,7 +173,7 @@ def require_default_cap(settings: Settings) -> int:
     if settings.default_max_active_runs is None:
         raise ConfigurationError(
             f"no default cap is configured. Add to settings: {SETTING} ="
-            ' {"DEFAULTS": "0.6"}, or set DEFAULT_MAX_ACTIVE_RUNS.'
+            ' {"DEFAULTS": "0.8"}, or set DEFAULT_MAX_ACTIVE_RUNS.'
             ' A project without tenants also needs "TENANT_MODE": "single"'
         )
     return settings.default_max_active_runs
@@ -291,7 +294,7 @@ def _validated(raw: object) -> Settings:
         values.setdefault("default_max_active_runs", MAX_CAP)
     if (aliases := values.get("databases")) and DEFAULT_DB_ALIAS not in aliases:
         values.setdefault("database", aliases[0])
-    settings = Settings(automatic=automatic, **values)
+    settings = Settings(defaults=raw.get("DEFAULTS"), automatic=automatic, **values)
     _check_combination(settings)
     return settings
 
@@ -303,7 +306,7 @@ def _check_combination(settings: Settings) -> None:
             raise ConfigurationError(
                 f"{SETTING}['ENGINE']: FIFO knows no tenants, so TENANT_MODE 'required' needs 'tenant_fair'"
             )
-        for key in ("SHARE", "DEFAULT_RATE", "DEFAULT_BURST", "QUEUE_CAPS", "QUEUE_LIMITS"):
+        for key in ("SHARE", "DEFAULT_RATE", "DEFAULT_BURST", "QUEUE_CAPS", "QUEUE_LIMITS", "QUEUE_TURNS"):
             if getattr(settings, key.lower()) != getattr(Settings(), key.lower()):
                 raise ConfigurationError(
                     f"{SETTING}[{key!r}] has no effect with the FIFO engine. Remove it, or {LEAVE_FIFO}"
@@ -452,6 +455,18 @@ def _queue_limits(key: str, value: object) -> dict[str, dict[str, Any]]:
     return {queue: limit for queue, limit in limits.items() if limit}
 
 
+def _queue_turns(key: str, value: object) -> tuple[str, ...]:
+    names = _names("queue", key, value)
+    if not all(map(is_queue_name, names)):
+        raise _refused(key, "a list of queue names", value)
+    try:
+        for name in names:
+            check_limited_name(name)
+    except InvalidOption as error:
+        raise ConfigurationError(f"{SETTING}[{key!r}]: {error}") from None
+    return tuple(sorted(set(names)))
+
+
 def _periodic(key: str, value: object) -> dict[str, Any]:
     if not isinstance(value, Mapping):
         # The message leaves the value out, because it holds the arguments of tasks.
@@ -497,6 +512,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "DEFAULT_MAX_BACKLOG": partial(_integer, 1, MAX_CAP),
     "QUEUE_CAPS": _queue_caps,
     "QUEUE_LIMITS": _queue_limits,
+    "QUEUE_TURNS": _queue_turns,
     "CONCURRENCY": partial(_integer, 1, 1000),
     "RESERVE": _reserve,
     "RESERVE_PROCESS": _boolean,
@@ -537,4 +553,4 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
 }
 _KEYS: Final = ("DEFAULTS", *_RULES)
 # The keys for which None means "not set": those whose default is None or empty.
-_OPTIONAL: Final = {key for key in _RULES if getattr(Settings(), key.lower()) in (None, {})}
+_OPTIONAL: Final = {key for key in _RULES if getattr(Settings(), key.lower()) in (None, {}, ())}

@@ -61,7 +61,7 @@ def test_an_unknown_version_fails_the_system_check(settings, version):
 )
 @pytest.mark.django_db(transaction=True)
 def test_a_worker_completes_a_run(settings, keys):
-    settings.TENANTFAIR = {"DEFAULTS": "0.6", **keys}
+    settings.TENANTFAIR = {"DEFAULTS": "0.8", **keys}
     echo.using(tenant=None if "TENANT_MODE" in keys else "acme").enqueue()
 
     assert Worker(until_idle=True).run() == 0

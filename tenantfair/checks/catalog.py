@@ -24,7 +24,7 @@ CHECKS: Final = {
         Check(
             "tenantfair.E002",
             "No default cap is configured, so no worker would start.",
-            'Set "DEFAULTS": "0.6", or DEFAULT_MAX_ACTIVE_RUNS to the most active runs of one tenant.',
+            'Set "DEFAULTS": "0.8", or DEFAULT_MAX_ACTIVE_RUNS to the most active runs of one tenant.',
         ),
         Check(
             "tenantfair.E003",
@@ -108,7 +108,7 @@ CHECKS: Final = {
         ),
         Check(
             "tenantfair.W006",
-            "QUEUE_CAPS or QUEUE_LIMITS names a queue that no backend accepts, so it limits nothing.",
+            "A setting such as QUEUE_CAPS names a queue that no backend accepts, so it has no effect.",
             "Correct the name, or add it to QUEUES of the entry of TASKS.",
         ),
         Check(

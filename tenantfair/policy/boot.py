@@ -16,7 +16,7 @@ from tenantfair.db import Database
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy, WorkerStatus
 from tenantfair.policy.domain import DefaultPolicy, announce, describe, get_default
-from tenantfair.policy.queues import limits_drift, warn_of_old_workers
+from tenantfair.policy.queues import limits_drift, queues_drift, stored_turns, warn_of_old_workers
 from tenantfair.quantities import rate_columns
 
 _DIGESTS_KEPT: Final = 20
@@ -41,7 +41,7 @@ def synchronize(using: str | None = None) -> SyncResult:
     The configured cap replaces the default cap only if the setting has changed since it was last written, and
     so does each queue's limit.
 
-    The lease and its recovery, attempts, share, default rate and burst, and queue caps always follow the
+    The lease and its recovery, attempts, share, default rate and burst, and queue caps and turns follow the
     settings. If nothing differs, the call reads one row and takes no lock. Where `ENGINE` is `tenant_fair`, a
     legacy domain is switched permanently and its healthy claims are adopted in the same transaction. Pauses,
     the reaper's gates, the tenants' options, epochs and the cursor are never touched. Without `using` it
@@ -79,11 +79,19 @@ def has_new_rates(alias: str) -> bool:
     return has_new_default or bool(limits_drift(row, settings.queue_limits))
 
 
+def lacks_turns(alias: str, settings: Settings) -> bool:
+    """Return whether a queue has lost its turns, as it does when a process of 0.7.0 changes its limit."""
+    rows = Policy.objects.using(alias).filter(id=1) if settings.queue_turns else ()
+    return any(stored_turns(row) != settings.queue_turns for row in rows)
+
+
 def settings_digest(settings: Settings) -> str:
     """Return a short name for the values that the settings give to the policy."""
     values = [settings.engine, settings.default_max_active_runs, _columns(settings)]
     if settings.queue_limits:  # without any, the digest is the one that 0.3.0 computes
         values.append(settings.queue_limits)
+    if settings.queue_turns:
+        values.append(settings.queue_turns)
     return sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:8]
 
 
@@ -135,7 +143,7 @@ def _synchronize(alias: str, settings: Settings, digest: str | None = None) -> S
         policy = get_default(using=alias)
         if policy.cap != locked.max_active:
             announce(Policy, using=alias, scope_key=None, cap=policy.cap, version=policy.version)
-    if drift.get("queue_limits"):
+    if "queue_limits" in drift and policy.queue_limits:
         warn_of_old_workers(alias)
     return SyncResult(changed=True, switched=switched, adopted=adopted, policy=policy)
 
@@ -170,7 +178,7 @@ def _drift(row: Policy, settings: Settings, cap: int | None) -> dict[str, Any]:
     _require_engine(row, settings)
     drift = {column: value for column, value in _columns(settings).items() if getattr(row, column) != value}
     if cap is not None:
-        drift |= limits_drift(row, settings.queue_limits)
+        drift |= queues_drift(row, settings)
         if row.admission_mode != Policy.Mode.TENANT_FAIR:
             drift["admission_mode"] = Policy.Mode.TENANT_FAIR
         if row.configured_max_active != cap:

@@ -36,6 +36,8 @@ from tenantfair.signals import cap_changed
 MAX_VERSION: Final = 2**63 - 1
 # How many batches of runs the pause or the resume of a task goes through before it returns.
 _BATCHES_AT_ONCE: Final = 120
+# The claim gives each entry of `queue_limits` its own turns. This keeps the entry of a queue without a limit.
+OWN_TURNS: Final = {"turns": True}
 
 Mode = Literal["legacy", "tenant_fair"]
 
@@ -116,6 +118,7 @@ def describe(row: Policy) -> DefaultPolicy:
         queue_limits={
             name: QueueLimit(cap=limit.get("cap"), rate=limit.get("rate"), burst=limit.get("burst"))
             for name, limit in sorted(row.queue_limits.items())
+            if limit != OWN_TURNS
         },
         queue_pause_ends={name: datetime.fromisoformat(end) for name, end in row.queue_pause_ends.items()},
     )

@@ -1,9 +1,9 @@
-"""Limits and pauses a queue for all tenants together."""
+"""Limits and pauses a queue for all tenants together, and gives it its own turns."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -11,11 +11,11 @@ from typing import Any, Final
 from django.db import OperationalError
 
 from tenantfair import audit, databases
-from tenantfair.conf import check_limited_name, is_queue_name, stored_queue_limit
+from tenantfair.conf import Settings, check_limited_name, is_queue_name, stored_queue_limit
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy, WorkerStatus
-from tenantfair.policy.domain import DefaultPolicy, QueueLimit, describe, edit_policy, get_default
+from tenantfair.policy.domain import OWN_TURNS, DefaultPolicy, QueueLimit, describe, edit_policy, get_default
 from tenantfair.policy.pause_ends import ACTOR
 from tenantfair.policy.tenants import UNCHANGED, Unchanged, pause_end
 from tenantfair.quantities import shown
@@ -58,7 +58,7 @@ def limit_queue(
 
     def columns(row: Policy) -> dict[str, Any]:
         limit = stored_queue_limit(**asdict(describe(row).queue_limits.get(name, QueueLimit())) | changes)
-        return {"queue_limits": _without_empty(row.queue_limits | {name: limit})}
+        return {"queue_limits": _with_turns(row.queue_limits | {name: limit}, stored_turns(row))}
 
     written = edit_policy(columns, expected_version, using)
     if name in written.queue_limits:
@@ -131,6 +131,26 @@ def limits_drift(row: Policy, configured: dict[str, dict[str, Any]]) -> dict[str
     names = [name for name in last | configured if last.get(name) != configured.get(name)]
     limits = _without_empty(row.queue_limits | {name: configured.get(name) for name in names})
     return {"queue_limits": limits, "configured_queue_limits": configured} if names else {}
+
+
+def queues_drift(row: Policy, settings: Settings) -> dict[str, Any]:
+    """Return the columns of `limits_drift()`, with the turns of `QUEUE_TURNS`."""
+    # `configured_queue_limits` has no turns, or a change of them would undo a limit that was set at run time.
+    drift = limits_drift(row, settings.queue_limits)
+    if drift or stored_turns(row) != settings.queue_turns:
+        drift["queue_limits"] = _with_turns(drift.get("queue_limits", row.queue_limits), settings.queue_turns)
+    return drift
+
+
+def stored_turns(row: Policy) -> tuple[str, ...]:
+    """Return the queues that have their own turns even without a limit."""
+    return tuple(sorted(name for name, limit in row.queue_limits.items() if limit.keys() & OWN_TURNS))
+
+
+def _with_turns(limits: dict[str, Any], names: Iterable[str]) -> dict[str, Any]:
+    """Return `limits` with the mark `OWN_TURNS` on exactly these queues."""
+    bare = {name: {key: limit[key] for key in limit.keys() - OWN_TURNS} for name, limit in limits.items()}
+    return _without_empty(bare | {name: bare.get(name, {}) | OWN_TURNS for name in names})
 
 
 def count_old_workers(alias: str) -> int:

@@ -74,6 +74,21 @@ def test_its_workers_serve_a_limited_queue_and_keep_its_limit(old, new, alias):
     assert sorted(run.tenant_id for run in rows.filter(status="completed")) == ["a", "a", "b"]
 
 
+def test_it_works_with_a_queue_that_has_its_own_turns(old, alias, settings):
+    settings.TENANTFAIR = {"DEFAULTS": "0.8", "QUEUE_TURNS": ["slow"]}
+    policy.synchronize(using=alias)
+    rows = Run.objects.using(alias).filter(tenant_id="a")
+    for queue in ["slow"] * 5 + ["default"]:
+        rows.create(tenant_id="a", task_path=f"{LAST_SITE}.echo", args=[1], queue_name=queue, wake_at=Now())
+
+    old("succeed", "tenantfair_worker --batch --concurrency=1 --reserve=0")
+
+    queues = [run.queue_name for run in rows.filter(status="completed").order_by("started_at")]
+    assert (len(queues), "default" in queues[:2]) == (6, True)
+    for line in ("tenantfair_doctor", "tenantfair_caps show"):
+        old("succeed", line)
+
+
 def test_its_workers_keep_the_order_of_a_serial_key(old, alias):
     rows = Run.objects.using(alias).filter(serial_key="k")
     for priority in range(5):

@@ -165,10 +165,16 @@ def test_a_worker_too_small_for_the_setting_reserves_the_same_fraction(settings,
 
 
 @pytest.mark.parametrize(
-    ("pool", "kept"), [("threads", [0, 1, 5, 5, 10, 10]), ("processes", [0, 0, 1, 1, 2, 20])]
+    ("table", "pool", "kept"),
+    [
+        ("0.6", "threads", [0, 1, 5, 5, 10, 10]),
+        ("0.8", "threads", [0, 1, 2, 2, 3, 10]),
+        ("0.6", "processes", [0, 0, 1, 1, 2, 20]),
+        ("0.8", "processes", [0, 0, 1, 1, 2, 20]),
+    ],
 )
-def test_with_an_automatic_reserve_more_threads_never_give_a_lone_tenant_fewer(settings, pool, kept):
-    settings.TENANTFAIR = {"DEFAULTS": "0.6"}
+def test_with_an_automatic_reserve_more_threads_never_give_a_lone_tenant_fewer(settings, table, pool, kept):
+    settings.TENANTFAIR = {"DEFAULTS": table}
     config = Worker(pool=pool).config
     reserves = {
         threads: replace(config, concurrency=threads).reserve_under("slots") for threads in range(1, 1001)

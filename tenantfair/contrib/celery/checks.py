@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
 
@@ -63,7 +63,7 @@ def check_app() -> list[CheckMessage]:
     except Exception as error:  # a warning, because only workers need to import every task
         detail = f"Celery's tasks cannot be imported: {type(error).__name__}: {error}"
         messages.append(Warning(detail, hint="No worker will start here.", id="tenantfair.W202"))
-    return [*messages, *_priorities(app, tasks), *_other_brokers(app)]
+    return [*messages, *_priorities(app, tasks), *_shared_turns(app, tasks), *_other_brokers(app)]
 
 
 def _import_project(app: Celery) -> Iterator[CheckMessage]:
@@ -244,6 +244,32 @@ def _priorities(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
         yield Warning(
             "Celery's brokers differ in which priority starts first", hint=hint, id="tenantfair.W205"
         )
+
+
+def _shared_turns(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
+    """Report queues that took turns on a broker. That is no warning, because each may have its own worker."""
+    settings = get_settings()
+    if settings.defaults != "0.8" or settings.engine == "legacy":
+        return
+    conf = app.conf
+    named = [conf.task_default_queue, *(conf.task_queues or ()), *_routed_queues(conf.task_routes)]
+    named += [getattr(task, "queue", None) for task in tasks.values()]
+    queues = {str(getattr(queue, "name", queue)) for queue in named if queue}
+    if len(queues) > 1 and not (settings.queue_turns or queues & settings.queue_limits.keys()):
+        detail = (
+            "These queues take no turns on one worker, so a task waits for its tenant's older tasks in all"
+            f" of them: {', '.join(sorted(queues))}"
+        )
+        hint = "List those with bulk work in TENANTFAIR['QUEUE_TURNS'], unless they have their own workers."
+        yield Info(detail, hint=hint, id="tenantfair.I204")
+
+
+def _routed_queues(routers: object) -> Iterator[object]:
+    """Yield the queues in the tables of `task_routes`. A router that is a function is not called."""
+    for router in routers if isinstance(routers, list | tuple) else [routers]:
+        with suppress(TypeError, ValueError):  # it is no table
+            for route in dict(router).values():
+                yield route.get("queue") if isinstance(route, Mapping) else route
 
 
 def check_tenants(aliases: Sequence[str]) -> Iterator[CheckMessage]:

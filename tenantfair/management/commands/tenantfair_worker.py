@@ -388,9 +388,9 @@ def _add_flags(parser: CommandParser) -> None:
         type=integer(0, 999),
         metavar="N",
         help='keep N threads from tenants above their share; needs TENANTFAIR["SHARE"] = "slots"'
-        " (default: RESERVE, scaled down if --concurrency leaves no room for it. With DEFAULTS that is half"
-        " of the threads, and at most ten. For a process pool or without either setting, it is a tenth of"
-        " four or more threads, and at least one)",
+        ' (default: RESERVE, scaled down if --concurrency leaves no room for it. With DEFAULTS "0.8" that is'
+        " one thread in seven, and at most ten. For a process pool or without either setting, it is a tenth"
+        " of four or more threads, and at least one)",
     )
     parser.add_argument(
         "--batch",

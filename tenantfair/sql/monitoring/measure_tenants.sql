@@ -80,7 +80,7 @@ SELECT
     ) AS since_arrival,
     CASE WHEN lease.has_limits THEN coalesce(part.max_active, lease.max_active) END AS cap,
     coalesce(part.rate_micros, lease.rate_micros) * interval '1 microsecond' AS token,
-    ARRAY (SELECT key FROM jsonb_each(tenantfair_queue_limits()) WHERE NOT value ? 'rate') AS capped_queues,
+    ARRAY (SELECT key FROM jsonb_each(tenantfair_queue_limits()) WHERE value ? 'cap' AND NOT value ? 'rate') AS capped_queues,
     statement_timestamp() AS now
 FROM unnest(%(scope_keys)s::text[]) AS wanted (scope_key)
 CROSS JOIN LATERAL (SELECT * FROM tenantfair_partition WHERE scope_key = wanted.scope_key LIMIT 1) AS part

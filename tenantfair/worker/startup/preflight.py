@@ -136,7 +136,7 @@ def check_reserve(config: WorkerConfig) -> None:
         _warn(
             config,
             f"the reserve is {config.reserve} of {config.concurrency} threads, so a lone tenant gets only"
-            f' {config.concurrency - config.reserve}. Lower it, or set TENANTFAIR["RESERVE"] = "auto"',
+            f' {config.concurrency - config.reserve}. Lower it, or set TENANTFAIR["RESERVE"] = "small"',
         )
 
 

@@ -174,3 +174,28 @@ def test_tasks_that_get_a_process_for_a_soft_limit_are_named_until_the_project_c
     assert (note.name in message.msg, "ISOLATE_SOFT_LIMITS" in message.hint) == (True, True)
     celery_project["ISOLATE_SOFT_LIMITS"] = False
     assert ids() == []
+
+
+@pytest.mark.parametrize(
+    ("routes", "keys", "is_named"),
+    [
+        ({"shop.*": {"queue": "bulk"}}, {}, True),
+        (["shop.route", len, [("shop.*", "bulk")]], {}, True),
+        (None, {}, False),
+        ({"shop.*": "bulk"}, {"DEFAULTS": "0.6"}, False),
+        ({"shop.*": "bulk"}, {"DEFAULTS": None}, False),
+        ({"shop.*": "bulk"}, {"TENANT_MODE": "none"}, False),
+        ({"shop.*": "bulk"}, {"QUEUE_TURNS": ["bulk"]}, False),
+        ({"shop.*": "bulk"}, {"QUEUE_LIMITS": {"bulk": {"cap": 5}}}, False),
+    ],
+)
+def test_several_queues_without_turns_are_named_to_new_projects(
+    settings, monkeypatch, routes, keys, is_named
+):
+    app = Celery(broker="tenantfair://", set_as_current=False, task_routes=routes)
+    monkeypatch.setattr(checks.options, "get_app", lambda: app)
+    settings.TENANTFAIR = settings.TENANTFAIR | {"DEFAULTS": "0.8"} | keys
+
+    found = [each.msg for each in checks.check_app() if each.id == "tenantfair.I204"]
+
+    assert [text.endswith(": bulk, celery") for text in found] == [True] * is_named

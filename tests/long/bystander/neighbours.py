@@ -19,8 +19,6 @@ from tests.support.db.threads import in_django_thread
 
 NEIGHBOUR, BYSTANDER = "neighbour", "other"
 THREADS = 20
-# The unreserved threads, but for the bystander's long run and one that a lender may keep.
-LENT = 8
 TABLE = {}
 
 
@@ -50,13 +48,13 @@ def last(rows, column):
 @row
 def computes(scene):
     flood(scene.size, misbehave, "compute")
-    scene.until_starts(LENT)
+    scene.until_starts(scene.lent)
 
 
 @row
 def hangs(scene):
     flood(scene.size, work, scene.never)
-    scene.until_starts(LENT)
+    scene.until_starts(scene.lent)
 
 
 @row
@@ -92,7 +90,7 @@ def snoozes_waits_and_yields_for_ever(scene):
 @row
 def sends_large_arguments(scene):
     flood(scene.size // 20, work, scene.never, "x" * 250_000)
-    scene.until_starts(LENT)
+    scene.until_starts(scene.lent)
 
 
 @row
@@ -115,7 +113,7 @@ def uses_keys_priorities_and_delays(scene):
         lambda number: {"priority": number % 201 - 100, "run_after": timedelta(milliseconds=number)},
     ):
         flood(scene.size, work, scene.never, each=options)
-    scene.until_starts(LENT)
+    scene.until_starts(scene.lent)
 
 
 @row

@@ -1,8 +1,8 @@
-"""Each row of `neighbours.py`, on a real worker with the README's settings."""
+"""Each row of `neighbours.py`, on a real worker with each table of `DEFAULTS`."""
 
 import os
 from collections import Counter
-from contextlib import suppress
+from contextlib import closing, suppress
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
@@ -12,7 +12,7 @@ from django.db import connection
 from tenantfair import policy, runs
 from tenantfair.exceptions import RunBusy
 from tenantfair.models import PeriodicTask
-from tests.long.bystander.neighbours import BYSTANDER, NEIGHBOUR, TABLE, of
+from tests.long.bystander.neighbours import BYSTANDER, NEIGHBOUR, TABLE, THREADS, of
 from tests.long.bystander.tasks import work
 from tests.long.processes.stage import Stage, until
 from tests.support.db.threads import in_django_thread
@@ -20,7 +20,13 @@ from tests.support.db.threads import in_django_thread
 pytestmark = pytest.mark.django_db(transaction=True)
 
 # The small size is more than two batches of any maintenance pass.
-SCENES = {"small": (1100, {}), "full": (20_000, {}), "unsplit": (1100, {"RESERVE_PROCESS": False})}
+SCENES = {
+    "small": (1100, {}),
+    "full": (20_000, {}),
+    "unsplit": (1100, {"RESERVE_PROCESS": False}),
+    "0.6": (1100, {"DEFAULTS": "0.6"}),
+}
+RESERVES = {"0.8": 3, "0.6": 10}
 
 
 class Scene(Stage):
@@ -30,7 +36,10 @@ class Scene(Stage):
         url = urlsplit(os.environ["DATABASE_URL"])
         server = SimpleNamespace(url=lambda name: f"{url.scheme}://{url.netloc}/{name}?{url.query}")
         super().__init__(server, connection.settings_dict["NAME"], folder)
-        self.tenantfair = {"DEFAULTS": "0.6", **settings}
+        self.tenantfair = {"DEFAULTS": "0.8", **settings}
+        self.reserve = RESERVES[self.tenantfair["DEFAULTS"]]
+        # The unreserved threads, but for the bystander's long run and one that a lender may keep.
+        self.lent = THREADS - self.reserve - 2
         self.size, self.never, self.background = size, str(self.gate()), []
 
     def until(self, condition, what):
@@ -39,8 +48,8 @@ class Scene(Stage):
     def starts(self, tenant):
         return [line for line in self.ledger.events("start") if line["tenant"] == tenant]
 
-    def until_starts(self, count):
-        self.until(lambda: len(self.starts(NEIGHBOUR)) >= count, f"the neighbour has {count} starts")
+    def until_starts(self, count, tenant=NEIGHBOUR):
+        self.until(lambda: len(self.starts(tenant)) >= count, f"{tenant} has {count} starts")
 
     def cancel(self, rows):
         for run in rows:
@@ -91,3 +100,28 @@ def test_the_bystanders_runs_start_once_and_complete_before_the_neighbours(scene
     assert [run_id for run_id in started if run_id in keyed] == keyed
     for action in scene.background:
         action.result()
+
+
+@pytest.mark.parametrize(
+    ("table", "flags", "weights", "threads"),
+    [
+        ("0.8", "", [1] * 3, 17),
+        ("0.6", "", [1] * 10, 10),
+        ("0.8", "--concurrency 27 --reserve 10", [1] * 10, 17),
+        ("0.8", "--concurrency 24 --reserve 7", [1, 2, 4], 17),
+    ],
+)
+def test_a_quiet_tenant_starts_beside_the_promised_number_that_hang(
+    settings, tmp_path, table, flags, weights, threads
+):
+    with closing(Scene(tmp_path, 30, {"DEFAULTS": table})) as scene:
+        settings.TENANTFAIR = scene.tenantfair
+        scene.start_worker(*flags.split()).until_said("reserved threads")
+        for number, weight in enumerate(weights):
+            policy.configure(tenant := f"hanging {number}", weight=weight)
+            runs.enqueue_many([runs.NewRun(task=work, args=[scene.never], tenant_id=tenant)] * scene.size)
+            scene.until_starts(weight if number else threads, tenant)
+
+        scene.until_completed(str(runs.enqueue(work, tenant_id=BYSTANDER)))
+
+        assert len(scene.starts("hanging 0")) == threads

@@ -1,4 +1,4 @@
-"""In both set-ups of the guide, a mail waits neither for all tenants' reports nor for its own import."""
+"""In each set-up of the guide, a mail waits neither for all tenants' reports nor for its own import."""
 
 import pytest
 
@@ -15,9 +15,10 @@ pytestmark = pytest.mark.django_db(transaction=True)
 def scene(request, settings, tmp_path):
     guide, chosen = blocks(DOCS / "sharing/slow-work.md"), {}
     commands = [line.split()[3:] for block in guide if block.language == "sh" for line in block.commands]
-    if request.param == "one command":
-        commands = [[]]
-        exec(next(block.text for block in guide if "QUEUE_LIMITS" in block.text), {"TENANTFAIR": chosen})
+    commands = [flags for flags in commands if bool(flags) == (request.param == "two commands")]
+    for key in ("QUEUE_TURNS", "QUEUE_LIMITS") if request.param == "one command" else ("QUEUE_TURNS",):
+        text = next(block.text for block in guide if key in block.text)
+        exec(text, {"TENANTFAIR": chosen, "TASKS": {"default": {}}})
     scene = Scene(tmp_path, 1100, chosen)
     scene.settings = "tests.long.bystander.two_queues"
     settings.TASKS = {"default": settings.TASKS["default"] | {"QUEUES": ["default", "slow"]}}
@@ -52,3 +53,18 @@ def test_a_mail_passes_its_tenants_own_import(scene):
     start_slow_runs(scene, "abc" * 100, 5)
     scene.until_started(str(runs.enqueue(work, args=[scene.never], tenant_id="own", queue_name="slow")))
     assert_mails_complete(scene, ["own"])
+
+
+@pytest.mark.parametrize("scene", ["only turns"], indirect=True)
+@pytest.mark.parametrize("tenants", [1, 500])
+def test_with_only_turns_a_mail_gets_the_thread_of_a_slow_run_that_ends(scene, tenants):
+    gate = scene.gate()
+    for run_id in [runs.enqueue(work, args=[str(gate)], tenant_id=0, queue_name="slow") for _ in range(4)]:
+        scene.until_started(str(run_id))
+    start_slow_runs(scene, [number % tenants for number in range(500)], 17 if tenants == 1 else 20)
+    mail = runs.enqueue(work, tenant_id=tenants - 1)
+
+    gate.open()
+
+    scene.until_completed(str(mail))
+    assert len(scene.ledger.events("start")) <= 25

@@ -122,6 +122,12 @@ class Settings:
         return self.tenant_mode == "required"
 
     @property
+    def names_full_reserve(self) -> bool:
+        """Whether health and explanations say that the reserve is full. Older settings keep their texts."""
+        is_chosen = self.defaults == "0.8" or self.reserve == "small"
+        return is_chosen and self.has_tenants and self.share == "slots"
+
+    @property
     def aliases(self) -> tuple[str, ...]:
         """The aliases that hold tenants, with `database` first."""
         return (self.database, *(alias for alias in self.databases or () if alias != self.database))

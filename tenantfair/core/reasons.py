@@ -155,6 +155,9 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
 
 # What would help if the database itself keeps runs from starting.
 READ_ONLY_ADVICE: Final = _("Make it writable, or connect to the primary. Workers then go on by themselves.")
+RESERVE_ADVICE: Final = _(
+    "No reserved thread is free. To keep more for quiet tenants, raise --reserve and --concurrency."
+)
 LOCK_ADVICE: Final = _("Commit or end that transaction. Until then, none of the tenant's runs can start.")
 
 # The sentence about a batch that has ended, by its state.

@@ -85,7 +85,7 @@ def test_it_works_with_a_queue_that_has_its_own_turns(old, alias, settings):
 
     queues = [run.queue_name for run in rows.filter(status="completed").order_by("started_at")]
     assert (len(queues), "default" in queues[:2]) == (6, True)
-    for line in ("tenantfair_doctor", "tenantfair_caps show"):
+    for line in ("tenantfair_doctor", "tenantfair_caps list"):
         old("succeed", line)
 
 

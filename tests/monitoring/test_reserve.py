@@ -97,3 +97,17 @@ def test_a_quiet_tenant_without_a_start_is_stalled(parent, cause):
     enqueue("quiet")
 
     assert stalled() == ([("quiet", cause)], True)
+
+
+@pytest.mark.parametrize(
+    ("table", "busy", "is_named"), [("0.8", 4, True), ("0.8", 3, False), ("0.6", 4, False), (None, 4, False)]
+)
+def test_a_full_reserve_is_named_with_its_flag_to_new_projects(settings, table, busy, is_named):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"DEFAULTS": table}
+    WorkerStatus.objects.update(busy=busy)
+    run_id = enqueue("quiet")
+
+    (problem,) = monitoring.problems(thresholds=monitoring.Thresholds(max_stall=timedelta(microseconds=1)))
+
+    texts = problem.message, str(runs.explain(run_id)), str(runs.explain_tenant("acme"))
+    assert ["--reserve" in text for text in texts] == [is_named] * 3

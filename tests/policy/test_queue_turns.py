@@ -81,7 +81,7 @@ def test_the_turns_follow_the_setting(deploy):
 
 def test_operators_see_what_they_would_without_turns(deploy, admin_client, capsys):
     def seen():
-        call_command("tenantfair_caps", "show")
+        call_command("tenantfair_caps", "list")
         lines = [line for line in capsys.readouterr().out.splitlines() if "slow" in line]
         page = admin_client.get(reverse("admin:tenantfair_queue_changelist")).text
         findings = [each.id for each in doctor.examine().findings]

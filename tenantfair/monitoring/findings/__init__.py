@@ -13,6 +13,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.findings import (
     connections,
+    culprits,
     dropped,
     failures,
     pauses,
@@ -96,7 +97,7 @@ def find(
     rules = [rule for rule, own in _RULES.items() if own.intersection(kinds)]
     with index_scans_only(figures.using):
         found = [each for rule in rules for each in rule(figures, thresholds or Thresholds())]
-    wanted = [each for each in found if each.kind in kinds]
+    wanted = [culprits.with_full_reserve(each, figures) for each in found if each.kind in kinds]
     # A backlog behind a stall is the same incident, and more workers would not end it.
     stalled = {each.wait.queue for each in wanted if each.kind == "stalled" and each.wait}
     wanted = [

@@ -8,6 +8,10 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Final
 
+from django.utils import translation
+
+from tenantfair.conf import get_settings
+from tenantfair.core.reasons import RESERVE_ADVICE
 from tenantfair.db import Database
 from tenantfair.monitoring.completions import read_completions
 from tenantfair.monitoring.figures import Figures
@@ -38,6 +42,17 @@ def with_holder(problem: Problem, figures: Figures, longer_than: timedelta) -> P
     task = majority(run.task_path for run in long if held_by in (None, run.scope_key))
     message = f"{problem.message} Long runs{task and ' of '}{task} hold the threads."
     return replace(problem, message=message, task_path=task, held_by=held_by, has_long_runs=True)
+
+
+def with_full_reserve(problem: Problem, figures: Figures) -> Problem:
+    """Add the flag that helps if the problem's wait is for a thread, and even the reserved ones are busy."""
+    wait = problem.wait
+    if wait is None or wait.cause != "workers_full" or not get_settings().names_full_reserve:
+        return problem
+    if figures.capacity.cause(wait.queue) != "workers_full":
+        return problem
+    with translation.override(None):
+        return replace(problem, message=f"{problem.message} {RESERVE_ADVICE}")
 
 
 def with_blocker(problem: Problem, figures: Figures) -> Problem:

@@ -16,7 +16,7 @@ from django.utils.translation import ngettext
 
 from tenantfair.conf import get_settings
 from tenantfair.core.display import printable, quoted
-from tenantfair.core.reasons import BATCH_ENDS, LOCK_ADVICE, READ_ONLY_ADVICE, WORDING, Reason
+from tenantfair.core.reasons import BATCH_ENDS, LOCK_ADVICE, READ_ONLY_ADVICE, RESERVE_ADVICE, WORDING, Reason
 from tenantfair.runs.attempts.isolating import IsolationReason
 from tenantfair.runs.successors.serial_keys import BEHIND_LIMIT
 
@@ -119,6 +119,9 @@ class Explanation:
         parts = [self.advice_for_reason]
         if self.workers == 0 and self.reason != "no_worker" and not self.is_read_only:
             parts.append(_("Also start a worker: none serves the queue %s.") % _queue(self))
+        are_all_busy = self.reason == "workers_full" and self.threads and not self.held_by_reserve
+        if are_all_busy and get_settings().names_full_reserve:
+            parts.append(str(RESERVE_ADVICE))
         return " ".join(parts).lstrip()
 
     @property

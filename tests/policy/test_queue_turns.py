@@ -79,6 +79,7 @@ def test_the_turns_follow_the_setting(deploy):
     assert starts_before_a_mail() == 8
 
 
+@pytest.mark.django_db(transaction=True)
 def test_operators_see_what_they_would_without_turns(deploy, admin_client, capsys):
     def seen():
         call_command("tenantfair_caps", "list")

@@ -1,20 +1,19 @@
-"""The demo's first act: quiet customers behind one customer's backlog, under FIFO and by turns."""
+"""The demo's first act: quiet customers behind one customer's backlog, under FIFO and tenantfair."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from example_project.demo.certificate import Verdicts
-from example_project.demo.engines import FIFO, STARTS, Engine, site
+from example_project.demo.engines import FIFO, QUICK_START, THREADS, Engine, site
 from example_project.devserver.processes import ChildFailed
 
-THREADS = 8
-_ROW = "   {:8}{:>28}{:>24}{:>18}"
+_ROW = "   {:10}{:>26}{:>24}{:>18}"
 
 
 @dataclass(frozen=True)
 class Uploads:
-    """How many statements are uploaded, and how many worker processes book them under which cap."""
+    """How many statements are uploaded, and how many worker commands book them under which cap."""
 
     noisy: int
     quiet: int
@@ -44,7 +43,7 @@ def act(uploads: Uploads, server_url: str, verdicts: Verdicts) -> Iterator[str]:
         f"   {uploads.workers * THREADS} threads book them. The cap is {uploads.cap}.\n"
     )
     yield _ROW.format("", "runs ahead of a quiet one", "quiet ones done after", "all done after")
-    for engine in (FIFO, STARTS):
+    for engine in (FIFO, QUICK_START):
         customers = _book(engine, uploads, server_url, verdicts)
         quiet = [customer for customer in customers if customer.slug != "noisy"]
         ahead = [customer.passed_over for customer in quiet]

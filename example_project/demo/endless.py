@@ -4,12 +4,12 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from statistics import median
 
-from example_project.demo.engines import SLOTS, Job, Site, site
+from example_project.demo.engines import CAP, SLOTS, THREADS, Job, Site, site
 from tenantfair.quantities import HOUR
 
-# The settings of the quick start.
-THREADS, RESERVE, CAP = 20, 10, 100
-ENDLESS_TENANTS, ENDLESS_RUNS = 8, 10
+# The quick start's reserve, and as many hanging tenants as it allows for.
+RESERVE = 3
+ENDLESS_TENANTS, ENDLESS_RUNS = RESERVE, THREADS
 QUIET_TENANTS, QUIET_RUNS = 5, 20
 _ROW = "   {:12}{:>16}{:>22}{:>16}{:>16}"
 

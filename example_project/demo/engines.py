@@ -17,6 +17,8 @@ from tenantfair.conf import MAX_CAP
 # How long to wait for a child process beyond the time that its work needs.
 PATIENCE_SECONDS = 120.0
 _POLL_SECONDS = 0.1
+# What the quick start's DEFAULTS select.
+THREADS, CAP = 20, 100
 
 
 @dataclass(frozen=True)
@@ -36,6 +38,7 @@ class Engine:
 FIFO = Engine("FIFO")
 STARTS = Engine("starts", "starts")
 SLOTS = Engine("slots", "slots")
+QUICK_START = Engine("tenantfair", "slots")
 
 
 class Job(NamedTuple):

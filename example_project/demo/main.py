@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from example_project.demo import backlog, crashes, endless, long_runs
 from example_project.demo.certificate import Verdicts
+from example_project.demo.engines import CAP, THREADS
 from example_project.devserver.database import server
 from example_project.devserver.postgres import PostgresError
 from example_project.devserver.processes import ChildFailed, Stopped, stoppable
@@ -57,8 +58,8 @@ def _parser() -> argparse.ArgumentParser:
         ("noisy", 2000, "uploads of the noisy customer"),
         ("quiet", 20, "number of quiet customers"),
         ("each", 3, "uploads of each quiet customer"),
-        ("workers", 2, "worker processes in the first act"),
-        ("cap", 8, "runs of one customer at a time in the first act"),
+        ("workers", 1, f"worker commands in the first act, with {THREADS} threads each"),
+        ("cap", CAP, "runs of one customer at a time in the first act"),
         ("crashes", 200, "runs of the crashing tenant in the third act"),
         ("windows", 20, "fewest waits that must be judged"),
     ):

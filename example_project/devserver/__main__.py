@@ -14,7 +14,8 @@ from tenantfair.management.values import integer
 HOST = "127.0.0.1"
 USER = "admin"
 CAP = 4
-WORKER_OPTIONS = ("--worker-id=worker-1", "--queue=default")
+# The sample tenant with a weight of 3 could fill the default reserve of three threads.
+WORKER_OPTIONS = ("--worker-id=worker-1", "--queue=default", "--reserve=5")
 SLOW_WORKER_OPTIONS = ("--worker-id=worker-2", "--queue=slow", "--concurrency=2")
 
 

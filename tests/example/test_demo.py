@@ -16,7 +16,9 @@ import psycopg
 import pytest
 from django.db import connection
 
-from example_project.demo.backlog import THREADS
+from example_project import settings
+from example_project.demo.engines import CAP, QUICK_START, THREADS
+from tenantfair.defaults import BY_VERSION
 
 pytestmark = pytest.mark.slow
 
@@ -55,16 +57,26 @@ def row(output: str, name: str, pattern: str) -> list[float]:
     return [float(number) for number in found.groups()]
 
 
+def test_the_demo_has_the_quick_starts_settings() -> None:
+    version = settings.TENANTFAIR["DEFAULTS"]
+    varied = {"CONCURRENCY": THREADS, "DEFAULT_MAX_ACTIVE_RUNS": CAP, "SHARE": QUICK_START.share}
+
+    assert f'TENANTFAIR = {{"DEFAULTS": "{version}"}}' in (ROOT / "README.md").read_text()
+    assert varied.items() <= BY_VERSION[version].items()
+    assert settings.TENANTFAIR.keys() & BY_VERSION[version].keys() <= varied.keys()
+
+
 @pytest.mark.alone
 def test_the_demo_shows_its_acts_and_is_certified() -> None:
     with demo_with("--noisy=100", "--quiet=20", "--each=3", "--long=2", "--crashes=20") as demo:
         output, _ = demo.communicate(timeout=900)
 
     assert demo.returncode == 0, output
-    # FIFO claims do not wait for each other, so one can overtake the runs that the other worker has locked.
+    assert "20 threads book them. The cap is 100." in output
+    # The runs of one claim start together.
     assert row(output, "FIFO", "# to # ")[0] >= 100 - THREADS
     # One turn for the noisy customer and for each earlier quiet one.
-    assert row(output, "starts", "# to # ")[1] <= 20
+    assert row(output, "tenantfair", "# to # ")[1] <= 20
     long_under_starts, _, _, jain_under_starts = row(output, "starts", "#% +#% to #% +#")
     long_under_slots, _, _, jain_under_slots = row(output, "slots", "#% +#% to #% +#")
     assert long_under_slots < long_under_starts
@@ -74,8 +86,8 @@ def test_the_demo_shows_its_acts_and_is_certified() -> None:
     assert row(output, "quiet-1", "# +# +#") == [11, 11, 0]
     assert "killed by signal 11 (SIGSEGV)" in output
     assert row(output, "--reserve 0", "# of # +# of #") == [20, 20, 0, 20]
-    held, *others = row(output, "--reserve 10", "# of # +# of #")
-    assert (10 <= held <= 17, others) == (True, [20, 20, 20])
+    held, *others = row(output, "--reserve 3", "# of # +# of #")
+    assert (17 <= held <= 19, others) == (True, [20, 20, 20])
     assert re.search(r"checked [\d,]+ of the [\d,]+ times", output)
     assert "No cap was exceeded" in output
     assert leftovers(demo) == []
@@ -83,7 +95,7 @@ def test_the_demo_shows_its_acts_and_is_certified() -> None:
 
 @pytest.mark.parametrize("sign", [signal.SIGTERM, signal.SIGINT])
 def test_a_demo_that_is_stopped_leaves_nothing_running(sign: signal.Signals) -> None:
-    with demo_with("--noisy=2000") as demo:
+    with demo_with("--noisy=2000", "--workers=2") as demo:
         deadline = time.monotonic() + 120
         while len(children := children_of(demo.pid)) < 2:  # the two workers
             assert demo.poll() is None

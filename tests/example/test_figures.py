@@ -51,7 +51,7 @@ def test_a_group_s_p95_is_taken_over_all_its_jobs():
     waits = [Waited("a", 30), Waited("b", 20), Waited("c", 10), *[Waited("d", 2)] * 20]
 
     assert figures(waits, ["a", "b", "c", "d"]) == Figures(
-        lighter_half=2, median_user=15, heaviest=30, mean=pytest.approx(100 / 23)
+        lighter_half=2, median_user=15, heaviest=30, mean=pytest.approx(100 / 23), mean_user=15.5
     )
 
 

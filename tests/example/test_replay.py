@@ -162,14 +162,30 @@ def test_the_synthetic_log_has_300_lines_of_which_8_are_bad() -> None:
     assert not log.submits_are_starts
 
 
+def test_a_replay_has_the_quick_starts_threads_cap_and_reserve_by_default(tmp_path: Path) -> None:
+    path = tmp_path / "log.swf"
+    path.write_text(f"{GOOD}\n" * 20)
+
+    done = replay(path, "--speed", 15)
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "20 threads and a cap of 100" in done.stdout
+    assert re.search(r"ideal FIFO +FIFO +tenantfair\n", done.stdout)
+    assert re.search(r"mean user, mean( +[\d,]+){3}\n", done.stdout)
+    # One user can't have the reserved threads, so its last jobs wait for a whole job of 30 s.
+    assert int(re.search(r"median user, p95 +0 +\d+ +(\d+)\n", done.stdout)[1]) >= 30
+
+
 def test_the_synthetic_log_is_replayed_under_fifo_and_both_shares() -> None:
-    done = replay(SYNTHETIC, "--seconds", 3, "--concurrency", 4, "--load", 0.9, "--users")
+    shares = "--share=starts", "--share=slots"
+    done = replay(SYNTHETIC, "--seconds", 3, "--concurrency", 4, "--load", 0.9, "--users", *shares)
 
     assert done.returncode == 0, done.stdout + done.stderr
     assert "287 jobs of 14 users" in done.stdout
     assert "8 bad lines skipped" in done.stdout
     assert "start times" not in done.stdout
     assert "line 36 skipped: 16 fields instead of 18" in done.stderr
+    assert "4 threads and no cap" in done.stdout
     assert "at a load of 0.90" in done.stdout
     assert re.search(
         r"ideal FIFO +FIFO +starts +slots\nlighter half of the users, p95( +[\d,]+){4}\n", done.stdout

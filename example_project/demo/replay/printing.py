@@ -13,6 +13,7 @@ _TITLES = (
     "median user, p95",
     f"{HEAVIEST} heaviest users, p95",
     "all jobs, mean",
+    "mean user, mean",
 )
 _STARTS_NOTE = "This log records start times only, so they stand in for the submit times."
 _LEGEND = f"""\

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 
 from example_project.demo.certificate import Verdicts
-from example_project.demo.engines import Engine, Job, site
+from example_project.demo.engines import QUICK_START, Engine, Job, site
 from example_project.demo.replay.swf import Log
 from example_project.demo.replay.waits import Waited
 from example_project.devserver.processes import ChildFailed
@@ -45,7 +45,8 @@ def replay(
             stack.enter_context(site(server_url, each, purpose="replay", cap=pace.cap)) for each in engines
         ]
         for service in sites:
-            stack.enter_context(service.working(processes=1, threads=pace.threads, reserve=0))
+            reserve = None if service.engine == QUICK_START else 0
+            stack.enter_context(service.working(processes=1, threads=pace.threads, reserve=reserve))
         for service in sites:
             stack.enter_context(verdicts.recording(service))
         for feed in [stack.enter_context(service.feeding(jobs)) for service in sites]:

@@ -20,12 +20,13 @@ class Waited(NamedTuple):
 
 
 class Figures(NamedTuple):
-    """The p95 waits of three groups of users, and the mean wait of all jobs."""
+    """The p95 waits of three groups of users, the mean wait of all jobs, and the mean of the users' means."""
 
     lighter_half: float
     median_user: float
     heaviest: float
     mean: float
+    mean_user: float
 
 
 def by_work(jobs: Iterable[Job]) -> list[str]:
@@ -56,6 +57,7 @@ def figures(waits: Sequence[Waited], users: Sequence[str]) -> Figures:
         median_user=median(p95([user]) for user in users),
         heaviest=p95(users[:HEAVIEST]),
         mean=fmean(wait.seconds for wait in waits),
+        mean_user=fmean(fmean(of[user]) for user in users),
     )
 
 

@@ -1,4 +1,4 @@
-"""`manage.py replay PATH`: a real job log under FIFO and under each SHARE."""
+"""`manage.py replay PATH`: a real job log under FIFO and with the quick start's settings."""
 
 import os
 from argparse import ArgumentParser, ArgumentTypeError
@@ -8,7 +8,7 @@ from typing import Any
 from django.core.management.base import BaseCommand, CommandError
 
 from example_project.demo.certificate import Verdicts
-from example_project.demo.engines import FIFO, SLOTS, STARTS
+from example_project.demo.engines import CAP, FIFO, QUICK_START, SLOTS, STARTS, THREADS
 from example_project.demo.replay import printing
 from example_project.demo.replay.run import Pace, replay
 from example_project.demo.replay.swf import Log, UnreadableLog, read_log
@@ -29,7 +29,7 @@ _SHARES = {engine.share: engine for engine in (STARTS, SLOTS)}
 class Command(BaseCommand):
     """Makes the log's users tenants, compresses its time, and compares their waits."""
 
-    help = "Replay a job log in Standard Workload Format (plain or .gz) under FIFO, starts and slots."
+    help = "Replay a job log in Standard Workload Format (plain or .gz) under FIFO and tenantfair."
     # The checks may query the default database, and this command uses only databases of its own.
     requires_system_checks = ()
 
@@ -37,7 +37,10 @@ class Command(BaseCommand):
         parser.add_argument("path", type=Path, help="the log")
         parser.add_argument("--limit", type=integer(1), metavar="N", help="replay the first N jobs only")
         parser.add_argument(
-            "--share", action="append", choices=_SHARES, help="the SHARE to compare with FIFO (both)"
+            "--share",
+            action="append",
+            choices=_SHARES,
+            help="compare FIFO with this SHARE and no reserve, instead of the quick start's settings",
         )
         parser.add_argument(
             "--load",
@@ -56,12 +59,15 @@ class Command(BaseCommand):
         parser.add_argument(
             "--concurrency",
             type=integer(1, 1000),
-            default=16,
+            default=THREADS,
             metavar="N",
             help="threads of the worker (%(default)s)",
         )
         parser.add_argument(
-            "--cap", type=integer(1, MAX_CAP), metavar="N", help="runs of one user at a time (no cap)"
+            "--cap",
+            type=integer(1, MAX_CAP),
+            metavar="N",
+            help=f"runs of one user at a time ({CAP}; no cap with --share)",
         )
         parser.add_argument("--users", action="store_true", help="also print each user's p95 wait")
 
@@ -80,7 +86,8 @@ class Command(BaseCommand):
             )
         self.stdout.write(printing.about(path.name, log, pace))
         self.stdout.flush()
-        engines = [FIFO, *(_SHARES[share] for share in dict.fromkeys(options["share"] or _SHARES))]
+        shares = [_SHARES[share] for share in dict.fromkeys(options["share"] or ())]
+        engines = [FIFO, *(shares or [QUICK_START])]
         verdicts = Verdicts()
         try:
             with stoppable():
@@ -107,7 +114,8 @@ def _pace(log: Log, options: dict[str, Any]) -> Pace:
         compression = options["load"] / log.load(threads)
     length = max(log.span / compression, *(job.run for job in log.jobs))
     seconds = options["seconds"] or max(_SECONDS, len(log.jobs) / _JOBS_A_SECOND)
-    return Pace(compression, options["speed"] or length / seconds or 1.0, threads, options["cap"])
+    cap = options["cap"] or (None if options["share"] else CAP)
+    return Pace(compression, options["speed"] or length / seconds or 1.0, threads, cap)
 
 
 def _positive(text: str) -> float:

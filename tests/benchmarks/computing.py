@@ -41,8 +41,6 @@ def computing(bench):
 
 def beside_prefork(bench, broker):
     sides = {
-        "tenantfair": (bench.quick_start, _OURS),
-        "tenantfair, one process": (partial(bench.quick_start, RESERVE_PROCESS=False), _OURS),
         "tenantfair, 4 task processes": (
             bench.quick_start,
             (4, "--pool=processes", "--reserve=2", "--drain-timeout=0"),

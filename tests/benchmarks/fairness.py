@@ -13,7 +13,7 @@ from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.workers import read_log, running_worker, wait_until_ready
 
 THREADS = BY_VERSION[README_SETTINGS["DEFAULTS"]]["CONCURRENCY"]
-FLOODS = (1, 3, 8)
+FLOODS, MANY_FLOODS = 3, 8
 HASHED = [f"q{number}" for number in range(8)]
 CHART = ROOT / "docs/pictures/fairness.svg"
 
@@ -66,25 +66,24 @@ def _row(what, result):
 def compare(bench, broker):
     """Yield the rows for quiet tenants that send empty tasks."""
     ours = bench.quick_start()
-    sides = {"tenantfair": (ours, ONE_WORKER)} | _rivals(bench, broker)
-    for floods in FLOODS:
-        for name, side in sides.items():
-            yield _row(f"{floods} flooding, {name}", measure(bench, *side, floods))
+    celery = bench.rival("celery", BENCH_BROKER=broker, BENCH_REMEDY="queues")
+    yield _row("tenantfair", measure(bench, ours, ONE_WORKER, FLOODS))
+    yield _row("Celery, a queue for long tasks", measure(bench, celery, TWO_QUEUES, FLOODS))
     yield beside_idle(bench, ours)
 
 
-def same_task(bench, broker, floods=3):
+def same_task(bench, broker, floods=FLOODS):
     """Yield the rows for quiet tenants that send the floods' task. At full scale, draw the chart."""
     queues = ",".join(HASHED)
     hashed = bench.rival("celery", BENCH_BROKER=broker, BENCH_REMEDY="hash", BENCH_QUEUES=queues)
-    ours = {
-        "tenantfair": (bench.quick_start(), ONE_WORKER),
-        "tenantfair, --reserve 2": (bench.quick_start(), [(THREADS, "--reserve=2")]),
-    }
     rivals = _rivals(bench, broker) | {f"Celery, {len(HASHED)} hashed queues": (hashed, [(THREADS, queues)])}
-    sides = ours | dict(sorted(rivals.items()))
+    sides = {"tenantfair": (bench.quick_start(), ONE_WORKER)} | dict(sorted(rivals.items()))
     results = {name: measure(bench, *side, floods, SAME_TASK) for name, side in sides.items()}
     yield from (_row(*each) for each in results.items())
+    ours, celery = results["tenantfair"], results["Celery"]
+    yield ratio("the floods are done after", [ours.total], "Celery", [celery.total], "s", at_most=1.3)
+    yield ratio("quiet runs' median wait", [ours.median], "Celery", [celery.median], at_most=0.01)
+    yield ratio("the same: p95", [ours.p95], "Celery", [celery.p95], at_most=0.01)
     if bench.scale == 1:
         title = (
             f"{floods} tenants flood {THREADS} threads with {SAME_TASK.long_runs} tasks of a second."
@@ -95,13 +94,13 @@ def same_task(bench, broker, floods=3):
             "(95th percentile)": [each.p95 / 1000 for each in results.values()],
             "The floods are done after": [each.total for each in results.values()],
         }
-        CHART.write_text(chart.bars(title, list(results), panels, emphasized=len(ours)))
+        CHART.write_text(chart.bars(title, list(results), panels))
 
 
 def beside_idle(bench, client):
-    sides = (partial(measure, bench, client, ONE_WORKER, floods) for floods in (FLOODS[-1], 0))
+    sides = (partial(measure, bench, client, ONE_WORKER, floods) for floods in (MANY_FLOODS, 0))
     busy, idle = ([each.p95 for each in side] for side in bench.alternate(*sides, rounds=3, warm_up=False))
-    return ratio(f"p95 of quiet runs beside {FLOODS[-1]} floods", busy, "idle", idle, at_most=3)
+    return ratio(f"p95 of quiet runs beside {MANY_FLOODS} floods", busy, "idle", idle, at_most=3)
 
 
 def measure(bench, client, workers, floods, load=EMPTY_TASKS):

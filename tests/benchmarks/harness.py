@@ -29,7 +29,9 @@ SERVER_OPTIONS = {
     # It would work for one side during the other side's round.
     "autovacuum": "off",
 }
-README_SETTINGS = {"DEFAULTS": "0.6"}
+README_SETTINGS = {"DEFAULTS": "0.8"}
+# Those in the README of the last release.
+RELEASED_SETTINGS = {"DEFAULTS": "0.6"}
 
 
 class NotRun(Exception):
@@ -156,7 +158,7 @@ class WorkloadEnvironment:
     def quick_start(self, *, released=False, adapter="ours", **more):
         """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair."""
         variables = {
-            "BENCH_SETTINGS": json.dumps(README_SETTINGS | more),
+            "BENCH_SETTINGS": json.dumps((RELEASED_SETTINGS if released else README_SETTINGS) | more),
             "BENCH_DEFAULTS": "1",
         }
         return self._client(sys.executable, adapter, self._released() if released else ROOT, **variables)

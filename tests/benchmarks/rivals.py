@@ -64,18 +64,23 @@ def queries(bench):
         "django-ox": rival("django_ox"),
         "django-tasks-db": rival("django_tasks_db"),
     }
-    # Most of them run one task at a time by default, so each also gets as many slots as we have.
-    drain = partial(workers.measure_drain, bench)
-    sides = {
-        f"{name}, {slots or 'default'} slots": partial(drain, client, "enqueue_reads", 600, slots)
-        for name, client in rivals.items()
-        for slots in (None, fairness.THREADS)
+    drain, slots = partial(workers.measure_drain, bench), fairness.THREADS
+    commands = {
+        "the README's settings": (),
+        f"--processes 2 --concurrency {slots // 2}": (slots // 2, "--processes=2"),
+        "--processes 2": (None, "--processes=2"),
     }
-    our_side = partial(drain, bench.quick_start(), "enqueue_reads", 3000)
-    ours, *results = bench.alternate(our_side, *sides.values(), rounds=3, warm_up=False)
+    sides = {
+        name: partial(drain, bench.quick_start(), "enqueue_reads", 3000, *arguments)
+        for name, arguments in commands.items()
+    } | {name: partial(drain, client, "enqueue_reads", 600, slots) for name, client in rivals.items()}
+    rates = dict(zip(sides, bench.alternate(*sides.values(), rounds=3, warm_up=False), strict=True))
 
-    for name, theirs in zip(sides, results, strict=True):
-        yield ratio("one-query tasks, the README's settings", ours, name, theirs, "runs/s")
+    fastest = max(rivals, key=lambda name: median(rates[name]))
+    plain, *others = commands
+    for ours, name in (*((plain, each) for each in rivals), *((each, fastest) for each in others)):
+        target = 1.5 if (ours, name) == (plain, fastest) else None
+        yield ratio(f"one-query tasks, {ours}", rates[ours], name, rates[name], "runs/s", at_least=target)
 
 
 def locks(bench):

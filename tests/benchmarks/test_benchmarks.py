@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.benchmarks import chart, computing, fairness, harness, wide, workers, workloads
+from example_project.demo.replay import swf
+from tests.benchmarks import chart, computing, fairness, harness, logs, wide, workers, workloads
 from tests.benchmarks.__main__ import main
 from tests.benchmarks.report import Row, ratio
 from tests.support.releases import LAST_RELEASE
@@ -106,13 +107,45 @@ def test_quiet_runs_are_measured_beside_floods_and_on_an_idle_worker():
 
 def test_a_quiet_task_is_measured_beside_a_flood_that_computes():
     with harness.start(0.05) as bench:
-        assert min(computing.measure(bench, bench.quick_start, (4, "--drain-timeout=0"), 1)) > 0
+        assert min(computing.measure(bench, bench.quick_start, (8, "--drain-timeout=0"), 1)) > 0
 
 
 def test_mails_are_measured_beside_a_wide_flood():
     with harness.start(0.15) as bench:
         idle, waits = wide.measure(bench, wide.TWO_COMMANDS, 50)
     assert (len(idle), len(waits), min(*idle, *waits) > 0) == (2, 2, True)
+
+
+def test_turns_are_measured_with_their_targets():
+    with harness.start(0.005) as bench, bench.scope():
+        rows = [(row.figure > 0, row.at_most, row.at_least) for row in wide.turns(bench)]
+
+    assert rows == [(True, 1, None), (True, None, 0.8), (True, None, 0.8)]
+
+
+def test_a_part_of_a_log_has_jobs_of_a_second_at_the_given_load():
+    log = swf.Log([swf.Job(100 * n, None, run, f"u{n}") for n, run in enumerate([5, 0, 10, 30, 7])])
+
+    assert logs.schedule(log, 1, 2, 0.5) == [(0, "u2", 0.5), (pytest.approx(0.2), "u3", 1.5)]
+    with pytest.raises(harness.NotRun, match="needs a log with 5 jobs"):
+        logs.schedule(log, 1, 4, 0.5)
+
+
+def test_a_missing_log_is_named(monkeypatch, tmp_path):
+    monkeypatch.setenv(logs.FOLDER_VARIABLE, str(tmp_path))
+    (tmp_path / logs.NASA.file).touch()
+
+    with pytest.raises(harness.NotRun, match=f"needs {logs.GENTD.file} in the folder that TENANTFAIR_LOGS"):
+        next(logs.compare(None, logs.LIGHT))
+
+
+def test_a_log_is_measured_beside_fifo(monkeypatch):
+    monkeypatch.setenv(logs.FOLDER_VARIABLE, str(harness.ROOT / "example_project/demo/data"))
+    case = logs.Case(logs.Part("synthetic", "synthetic.swf", 0, 30), 0.8, 2.5, 1)
+    with harness.start(1) as bench, bench.scope():
+        rows = [(row.figure > 0, row.at_most) for row in logs.compare(bench, [case])]
+
+    assert rows == [(True, 2.5), (True, 1)]
 
 
 def test_the_chart_draws_bars_to_scale():

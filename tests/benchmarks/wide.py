@@ -9,8 +9,10 @@ from tests.benchmarks.workers import measure_drain, read_log, running_worker, wa
 from tests.support.releases import LAST_RELEASE
 
 MAILS, MAIL_GAP = 15, 0.2
+REPORT_MS = 500
 # The settings, and the flags of each worker command.
 ONE_QUEUE = {}, [[]]
+TURNS = {"QUEUE_TURNS": ["slow"]}, [[]]
 SHARED_CAP = {"QUEUE_LIMITS": {"slow": {"cap": 8}}, "QUEUE_CAPS": {"slow": 2}}, [[]]
 TWO_COMMANDS = {}, [["--queue=default"], ["--queue=slow", "--concurrency=10"]]
 WAYS = (
@@ -44,6 +46,24 @@ def wide(bench):
     yield ratio("one enqueue", new, LAST_RELEASE, old, at_most=1.05)
 
 
+def turns(bench):
+    """Yield what `QUEUE_TURNS` gains for mails, and what it costs in each queue."""
+    tenants = bench.size(10_000)
+    _, waits = measure(bench, TURNS, tenants)
+    what = f"a mail beside {tenants:,} reports, one command with turns"
+    yield ratio(what, [median(waits)], "one report", [REPORT_MS], at_most=1)
+
+    cases = {"the listed queue": "enqueue_slow_reads", "another queue": "enqueue_reads"}
+    sides = []
+    for settings, enqueue in (({}, "enqueue_reads"), *((TURNS[0], each) for each in cases.values())):
+        client = bench.quick_start(**settings)
+        client.prepare()
+        sides.append(partial(measure_drain, bench, client, enqueue, 2000))
+    without, *results = bench.alternate(*sides, rounds=4, warm_up=False)
+    for where, rates in zip(cases, results, strict=True):
+        yield ratio(f"one-query tasks in {where}", rates, "without turns", without, "runs/s", at_least=0.8)
+
+
 def ways(bench):
     many, few = bench.size(10_000, least=10), bench.size(2000, least=2)
     for way in WAYS:
@@ -54,15 +74,14 @@ def ways(bench):
 
 
 def beside_procrastinate(bench):
-    few, many = bench.size(1000), bench.size(50_000)
+    few, many = bench.size(1000), bench.size(10_000)
     yield _waits_row(f"one queue, {few:,}", measure(bench, ONE_QUEUE, few, "one queue")[1])
-    for name, setup in (("a shared cap", SHARED_CAP), ("two commands", TWO_COMMANDS)):
+    for name, setup in (("turns", TURNS), ("two commands", TWO_COMMANDS)):
         yield _waits_row(f"{name}, {many:,}", measure(bench, setup, many)[1])
-    for tenants in (few, many):
-        with bench.scope(), running_worker(bench, client := bench.rival("procrastinate"), 20) as running:
-            _time_mails(bench, client, *running, tenants)
-            client.enqueue_reports(tenants)
-            yield _waits_row(f"procrastinate, {tenants:,}", _time_mails(bench, client, *running, tenants))
+    with running_worker(bench, client := bench.rival("procrastinate"), 20) as running:
+        _time_mails(bench, client, *running, many)
+        client.enqueue_reports(many)
+        yield _waits_row(f"procrastinate, {many:,}", _time_mails(bench, client, *running, many))
 
 
 def measure(bench, setup, tenants, way="enqueue_many()"):

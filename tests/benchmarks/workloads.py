@@ -7,14 +7,14 @@ import sys
 from functools import partial
 from statistics import median
 
-from tests.benchmarks import ageing, workers
+from tests.benchmarks import ageing, logs, workers
 from tests.benchmarks.computing import computing
 from tests.benchmarks.fairness import THREADS
 from tests.benchmarks.figures import figures
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.rivals import start_redis
-from tests.benchmarks.wide import ways, wide
+from tests.benchmarks.wide import turns, ways, wide
 from tests.support.releases import LAST_RELEASE
 
 CALLS = 20
@@ -392,6 +392,11 @@ def isolation(bench):
 
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, busy, depth, options, priority, clients, snapshot)
-_WRITES = (writes, ends, request, cancel, batch, keys, wide, ways)
+_WRITES = (writes, ends, request, cancel, batch, keys, wide, ways, turns)
 _WORKERS = (worker, computing, reserve, fleet, connections, limits, memory, crash, pool, idle, isolation)
+_LOGS = {
+    "light-logs": partial(logs.compare, cases=logs.LIGHT),
+    "heavy-logs": partial(logs.compare, cases=logs.HEAVY),
+}
 WORKLOADS = {each.__name__: each for each in (noise, figures, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}
+WORKLOADS |= _LOGS

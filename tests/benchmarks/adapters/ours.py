@@ -11,6 +11,7 @@ import signal
 import threading
 import time
 import tracemalloc
+from collections import deque
 from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from itertools import count, cycle
@@ -437,10 +438,10 @@ def time_cancel(number, is_bare):
     return milliseconds
 
 
-def enqueue_backlog(number, task=noop):
+def enqueue_backlog(number, task=noop, **options):
     """Enqueue runs for 100 tenants, or `BENCH_TENANTS`, at once, and return the milliseconds that took."""
     tenants = int(os.environ.get("BENCH_TENANTS", "100"))
-    new_runs = (runs.NewRun(task=task, tenant_id=f"t{n % tenants}") for n in range(number))
+    new_runs = (runs.NewRun(task=task, tenant_id=f"t{n % tenants}", **options) for n in range(number))
     return timed(runs.enqueue_many, new_runs)[0]
 
 
@@ -450,6 +451,22 @@ def enqueue_naps(number):
 
 def enqueue_reads(number):
     enqueue_backlog(number, reading)
+
+
+def enqueue_slow_reads(number):
+    enqueue_backlog(number, reading, queue_name="slow")
+
+
+def enqueue_at(jobs):
+    """Enqueue each (time, tenant, seconds) at its time, for a task that logs its start and sleeps."""
+    left = deque(jobs)
+    while left:
+        time.sleep(max(left[0][0] - time.time(), 0))
+        due = []
+        while left and left[0][0] <= time.time():
+            at, tenant, seconds = left.popleft()
+            due.append(runs.NewRun(task=sleeping, args=[seconds, at], tenant_id=tenant))
+        runs.enqueue_many(due)
 
 
 def enqueue_named(task_name, number):

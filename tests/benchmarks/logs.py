@@ -51,6 +51,7 @@ def compare(bench, cases):
         schedule(read_log(Path(folder, part.file)), part.skipped, bench.size(part.jobs, least=20), load)
         for part, load, *_ in cases
     ]
+    bench.autovacuum()
     pairs = [[_Side(bench, jobs, is_fifo=is_fifo) for is_fifo in (False, True)] for jobs in schedules]
     began = time.time() + 1
     for pair in pairs:

@@ -87,7 +87,7 @@ def lacks_turns(alias: str, settings: Settings) -> bool:
 
 def settings_digest(settings: Settings) -> str:
     """Return a short name for the values that the settings give to the policy."""
-    values = [settings.engine, settings.default_max_active_runs, _columns(settings)]
+    values: list[object] = [settings.engine, settings.default_max_active_runs, _columns(settings)]
     if settings.queue_limits:  # without any, the digest is the one that 0.3.0 computes
         values.append(settings.queue_limits)
     if settings.queue_turns:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from celery import Celery, Task, signals
 from celery.app.defaults import DEFAULTS
@@ -264,7 +264,7 @@ def _shared_turns(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
         yield Info(detail, hint=hint, id="tenantfair.I204")
 
 
-def _routed_queues(routers: object) -> Iterator[object]:
+def _routed_queues(routers: Any) -> Iterator[object]:
     """Yield the queues in the tables of `task_routes`. A router that is a function is not called."""
     for router in routers if isinstance(routers, list | tuple) else [routers]:
         with suppress(TypeError, ValueError):  # it is no table

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar
 from copy import copy
 from functools import partial
-from typing import Any, cast
+from typing import Any, Final, cast
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
+from django.contrib.auth.signals import user_logged_out
 from django.core.exceptions import BadRequest, PermissionDenied, SynchronousOnlyOperation
 from django.http import Http404, HttpRequest
 from django.http.response import HttpResponseBase
@@ -23,6 +25,8 @@ from tenantfair.tenants import chosen_tenant, tenant_from, tenant_text, validate
 __all__ = ["TenantMiddleware"]
 
 Handler = Callable[[HttpRequest], HttpResponseBase] | Callable[[HttpRequest], Awaitable[HttpResponseBase]]
+
+_current: Final[ContextVar[_RequestTenant]] = ContextVar("tenantfair_request")
 
 
 class TenantMiddleware:
@@ -45,6 +49,7 @@ class TenantMiddleware:
             raise ConfigurationError(
                 f"TenantMiddleware needs {SETTING}['TENANT_FROM_REQUEST'], the dotted path of a callable"
             )
+        user_logged_out.connect(_on_logout)
         self.get_response = get_response
         self.tenant_of: Callable[[HttpRequest], object] = import_string(path)
         self.is_async = iscoroutinefunction(get_response)
@@ -75,14 +80,28 @@ class _RequestTenant:
             name: getattr(request, name) for name in ("user", "auth") if hasattr(request, name)
         }
         self._first_session = _session_key(request)
+        self._auth_at_logout: Any = None
         # One tuple, because the threads of a request may ask at the same time.
         self._last = self._first = (*self._credentials(), tenant_id)
 
     @contextmanager
     def current(self) -> Iterator[None]:
         """Make the request's tenant current during the block."""
-        with tenant_from(self), commit_callbacks.bound_to(self._after_request, self._held_by_test):
-            yield
+        token = _current.set(self)
+        try:
+            with tenant_from(self), commit_callbacks.bound_to(self._after_request, self._held_by_test):
+                yield
+        finally:
+            _current.reset(token)
+
+    def note_logout(self) -> None:
+        """Ask about a user who is signing out. Afterwards the function would see an anonymous visitor."""
+        _, auth = self._credentials()
+        try:
+            self()
+        except Exception:  # a refused user may sign out
+            self._last = object(), auth, None
+        self._auth_at_logout = auth
 
     def _after_request(self) -> AbstractContextManager[None]:
         # If the request has no tenant, that of the test applies.
@@ -112,7 +131,7 @@ class _RequestTenant:
             request.user = auth
         is_signed_in, found = is_in_auth or _is_signed_in(user), None
         try:
-            if is_signed_in or auth is not None:
+            if is_signed_in or not (auth is None or auth is self._auth_at_logout):
                 with tenant_from(self._outer):  # for a function that reads the current tenant
                     found = self._tenant_of(request)
         except SynchronousOnlyOperation:
@@ -164,6 +183,11 @@ class _RequestTenant:
             raise
         except Exception:  # it now fails for the first credentials too
             return True
+
+
+def _on_logout(**_: object) -> None:
+    if (request_tenant := _current.get(None)) is not None:
+        request_tenant.note_logout()
 
 
 def _is_refusal(error: Exception) -> bool:

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 from asgiref.sync import async_to_sync
-from django.contrib.auth import alogin, login, logout
+from django.contrib.auth import alogin, alogout, login, logout
 from django.contrib.auth.models import AnonymousUser, User
 from django.core.exceptions import PermissionDenied
 from django.http import Http404, JsonResponse
@@ -84,6 +84,16 @@ async def sign_in_async(request):
     return JsonResponse(await enqueue_async(request))
 
 
+def sign_in_and_out(request):
+    login(request, User.objects.get(username="owner"))
+    return sign_out(request)
+
+
+async def sign_out_async(request):
+    await alogout(request)
+    return await enqueue_async(request)
+
+
 def sign_up(request):
     login(request, User.objects.create(username="new"))
     echo.using(tenant="globex").enqueue()
@@ -95,7 +105,10 @@ api.get("/sync", auth=Bearer())(enqueue)
 api.get("/key", auth=lambda request: {"account": "acme"})(enqueue)
 api.get("/async", auth=AsyncBearer())(enqueue_async)
 api.get("/read-first", auth=AsyncBearer())(read_first)
+api.get("/sign-out", auth=AsyncBearer())(sign_out_async)
 urlpatterns = [
+    path("rest-sign-out", api_view()(authentication_classes([Token])(sign_out))),
+    path("sign-in-and-out", sign_in_and_out),
     path("rest", api_view()(authentication_classes([Token, SessionAuthentication])(enqueue))),
     path("ninja/", api.urls),
     path("sign-out", sign_out),
@@ -226,7 +239,8 @@ def refusal(request, monkeypatch):
     def members_only(http):
         # Through the session, so that the lazy user is not loaded before `login()`.
         has_session = "_auth_user_id" in http.session
-        if getattr(http, "auth", None) is None and not has_session:
+        auth = getattr(http, "auth", None)
+        if not (has_session or isinstance(auth, dict) or (auth and http.user.is_authenticated)):
             return "globex"
         if own_account(http) == "globex":
             return "globex"
@@ -239,7 +253,9 @@ def refusal(request, monkeypatch):
     return request.param or InvalidTask
 
 
+SIGNING_OUT = ["/rest-sign-out", "/ninja/sign-out", "/sign-in-and-out"]
 IN_THE_VIEW = [
+    *SIGNING_OUT,
     "/rest",
     "/ninja/sync",
     "/ninja/key",
@@ -262,3 +278,9 @@ def test_a_refused_user_enqueues_nothing_however_they_sign_in(get, refusal):
 
 def test_a_sign_up_can_name_its_tenant(get, refusal):
     assert (get("/sign-up").status_code, Run.objects.get().tenant_id) == (200, "globex")
+
+
+@pytest.mark.parametrize("url", SIGNING_OUT)
+def test_a_user_who_signs_out_keeps_their_own_tenant(get, url):
+    for session in (None, "owner", "support"):
+        assert get(url, "owner", session).json() == {"tenant": "acme"}

@@ -252,7 +252,7 @@ def _shared_turns(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
     if settings.defaults != "0.8" or settings.engine == "legacy":
         return
     conf = app.conf
-    named = [conf.task_default_queue, *(conf.task_queues or ()), *_routed_queues(conf.task_routes)]
+    named = [*(conf.task_queues or [conf.task_default_queue]), *_routed_queues(conf.task_routes)]
     named += [getattr(task, "queue", None) for task in tasks.values()]
     queues = {str(getattr(queue, "name", queue)) for queue in named if queue}
     if len(queues) > 1 and not (settings.queue_turns or queues & settings.queue_limits.keys()):

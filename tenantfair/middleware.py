@@ -72,7 +72,15 @@ class _RequestTenant:
 
     def __init__(self, request: HttpRequest, tenant_of: Callable[[HttpRequest], object]) -> None:
         self._request, self._tenant_of = request, tenant_of
-        self._outer = chosen_tenant()
+        self._outer: str | None = chosen_tenant()
+        twin = _current.get(None)
+        if (
+            twin
+            and twin._request is request
+            and twin._tenant_of is tenant_of
+            and twin._last[2] == self._outer
+        ):
+            self._outer = twin._outer  # the middleware is listed twice, and its own answer is no fallback
         # Read here, because an event loop has other connections than its synchronous code.
         self._held_by_test = commit_callbacks.held_by_test()
         tenant_id = _valid(tenant_of(request)) or self._outer

@@ -284,3 +284,10 @@ def test_a_sign_up_can_name_its_tenant(get, refusal):
 def test_a_user_who_signs_out_keeps_their_own_tenant(get, url):
     for session in (None, "owner", "support"):
         assert get(url, "owner", session).json() == {"tenant": "acme"}
+
+
+@pytest.mark.parametrize("refusal", [None], indirect=True)
+def test_a_middleware_that_is_listed_twice_refuses_too(get, refusal, settings):
+    settings.MIDDLEWARE = [*settings.MIDDLEWARE, settings.MIDDLEWARE[-1]]
+    with pytest.raises(refusal):
+        get("/rest", "owner")

@@ -54,6 +54,7 @@ from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.periodic import by_hand, status
 from tenantfair.periodic.entries import LONGEST_CRON
+from tenantfair.periodic.rows import refusal
 from tenantfair.periodic.schedules import Every
 from tenantfair.periodic.status import Status
 from tenantfair.periodic.ticker import summary
@@ -92,7 +93,9 @@ class _ArgumentsField(forms.JSONField):
         try:
             parsed = super().to_python(value)
             payloads.encode(parsed, what="arguments")
-        except (InvalidPayload, RecursionError, ValueError):
+        except InvalidPayload as error:
+            raise refusal(error) from None
+        except (RecursionError, ValueError):
             raise ValidationError(self._message, code="invalid") from None
         if parsed is not None and not isinstance(parsed, self._kind):
             raise ValidationError(self._message, code="invalid")

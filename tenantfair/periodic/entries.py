@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from difflib import get_close_matches
+from functools import cache, lru_cache
 from typing import Any, Final
-from zoneinfo import ZoneInfo
+from zoneinfo import ZoneInfo, available_timezones
 
 from asgiref.sync import iscoroutinefunction
 from django.conf import settings as django_settings
@@ -36,10 +38,14 @@ _LONGEST_INTERVAL: Final = 2**31 - 1
 
 
 class InvalidEntry(ConfigurationError):
-    """A periodic task cannot be fired as it is. `key` names the part that is wrong."""
+    """A periodic task cannot be fired as it is. `key` names the part that is wrong.
 
-    def __init__(self, key: str, problem: str) -> None:
-        super().__init__(f"{key!r} {problem}")
+    A form shows `reason` to staff, so it never holds an error of the project's own code.
+    """
+
+    def __init__(self, key: str, problem: str, reason: str = "") -> None:
+        super().__init__(f"{key!r} {problem}{reason and ': '}{reason}")
+        self.reason = reason
         self.key = key
 
 
@@ -83,7 +89,7 @@ class Entry:
         try:
             return Preparation().columns(new, tick)
         except InvalidPayload as error:
-            raise InvalidEntry("args", f"and 'kwargs' do not fit the task: {error}") from None
+            raise InvalidEntry("args", "and 'kwargs' do not fit the task", str(error)) from None
         except InvalidRun as error:
             raise InvalidEntry("task", f"cannot be enqueued: {error}") from None
         except (Exception, SystemExit) as error:  # the task's own key function
@@ -139,7 +145,7 @@ def read_schedule(raw: Mapping[str, Any]) -> Schedule:
     try:
         return Cron(normal_form(cron), zone)
     except ValueError as error:
-        raise InvalidEntry("cron", f"cannot be {cron!r}: {error}") from None
+        raise InvalidEntry("cron", f"cannot be {cron!r}", str(error)) from None
 
 
 def read_task(path: object) -> AnyTask:
@@ -176,9 +182,27 @@ def _zone(name: object) -> ZoneInfo:
     try:
         return ZoneInfo((django_settings.TIME_ZONE or "UTC") if name is None else name)  # type: ignore[arg-type]
     except (KeyError, OSError, TypeError, ValueError):
+        problem = f"must name a zone such as 'Europe/Berlin', not {shown(name)}"
         raise InvalidEntry(
-            "timezone", f"must name a zone such as 'Europe/Berlin', not {shown(name)}"
+            "timezone", problem, _unknown_zone(name) if isinstance(name, str) else ""
         ) from None
+
+
+@lru_cache(maxsize=256)
+def _unknown_zone(name: str) -> str:
+    """Return that no zone has this name, and which one it may mean."""
+    typed = name[:100].strip().lower().replace(" ", "_")
+    near = get_close_matches(typed, _zones(), n=1, cutoff=0.9)
+    hint = f"Did you mean {_zones()[near[0]]!r}?" if near else "Use a region and a city, as in Europe/Berlin"
+    return f"no time zone has this name. {hint}"
+
+
+@cache
+def _zones() -> dict[str, str]:
+    """Return the zones of regions and UTC, by their names and their cities in lower case."""
+    # Etc/GMT+2 is two hours behind UTC, which nobody means by GMT+2.
+    zones = [zone for zone in sorted(available_timezones()) if "/" in zone and not zone.startswith("Etc/")]
+    return {name.lower(): zone for zone in (*zones, "UTC") for name in (zone, zone.rpartition("/")[2])}
 
 
 def _tenants(path: object) -> Callable[[], Iterable[object]]:
@@ -202,4 +226,4 @@ def _check_arguments(entry: Entry) -> None:
     try:
         require_arguments_fit(task.func, task.takes_context + len(entry.args), tuple(entry.kwargs))
     except TypeError as error:
-        raise InvalidEntry("args", f"and 'kwargs' do not fit the task: {error}") from None
+        raise InvalidEntry("args", "and 'kwargs' do not fit the task", str(error)) from None

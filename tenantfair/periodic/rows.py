@@ -11,9 +11,10 @@ from django.core.exceptions import ValidationError
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair.conf import get_settings
+from tenantfair.core.display import printable
 from tenantfair.periodic.entries import Entry, InvalidEntry, read, read_schedule, read_task, read_tenant
 
-# What a form shows for each invalid field.
+# What a form shows for an invalid field, if the error has no reason for it.
 _MESSAGES: Final = {
     "task": _("Enter the dotted path of a task that workers may run, such as shop.tasks.send_report."),
     "cron": _("Enter either a cron expression of five fields, such as 0 6 * * *, or an interval."),
@@ -46,23 +47,28 @@ def read_row(row: Mapping[str, Any], using: str) -> Entry:
 def validate_row(row: Mapping[str, Any], using: str) -> None:
     """Raise `ValidationError` unless a worker can fire a row with these columns."""
     raw = as_entry(row)
-    keys = [
-        _invalid_key(lambda: read_schedule(raw)),
-        _invalid_key(lambda: read_tenant(raw)),
-        _invalid_key(lambda: read_task(row["task"])) if _may_import(str(row["task"])) else "task",
-    ]
-    if not any(keys):
-        keys = [_invalid_key(lambda: read_row(row, using).run())]
-    if errors := {key: ValidationError(_MESSAGES[key], code="invalid") for key in keys if key}:
+    errors = _errors(lambda: read_schedule(raw)) | _errors(lambda: read_tenant(raw))
+    if _may_import(str(row["task"])):
+        errors |= _errors(lambda: read_task(row["task"]))
+    else:
+        errors["task"] = ValidationError(_MESSAGES["task"], code="invalid")
+    if errors := errors or _errors(lambda: read_row(row, using).run()):
         raise ValidationError(errors)
 
 
-def _invalid_key(read: Callable[[], object]) -> str | None:
+def refusal(reason: object) -> ValidationError:
+    """Return a form's error with a parser's reason, which is in English."""
+    text = printable(str(reason))
+    return ValidationError(_("This is not valid: %s") % (text if text[-1] in ".?" else f"{text}."), "invalid")
+
+
+def _errors(read: Callable[[], object]) -> dict[str, ValidationError]:
     try:
         read()
     except InvalidEntry as error:
-        return error.key
-    return None
+        usual = ValidationError(_MESSAGES[error.key], code="invalid")
+        return {error.key: refusal(error.reason) if error.reason else usual}
+    return {}
 
 
 def _may_import(path: str) -> bool:

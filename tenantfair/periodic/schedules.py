@@ -17,6 +17,14 @@ INSTANT: Final = timedelta(microseconds=1)
 _SECOND: Final = timedelta(seconds=1)
 _HOUR: Final = timedelta(hours=1)
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+# By cronsim's name of each field.
+_ALLOWED: Final = {
+    "minute": "0 to 59",
+    "hour": "0 to 23",
+    "day-of-month": "days that the month has",
+    "month": "1 to 12",
+    "day-of-week": "0 to 7",
+}
 
 
 class Schedule(ABC):
@@ -74,7 +82,10 @@ class Cron(Schedule):
         try:
             next(CronSim(self.expression, _EPOCH))
         except CronSimError as error:
-            raise ValueError(str(error).lower()) from None
+            reason = str(error).lower()
+            if allowed := _ALLOWED.get(reason.removeprefix("bad ")):
+                reason += f". Use {allowed}, ranges from low to high, and steps of 1 or more"
+            raise ValueError(reason) from None
         except StopIteration:
             raise ValueError("no date matches it") from None
 

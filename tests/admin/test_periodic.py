@@ -265,3 +265,23 @@ def test_any_filter_that_names_a_tenant_limits_the_tasks(monkeypatch, limit, add
 def test_the_refusal_of_a_schedule_without_a_tenant_names_the_setting():
     (message,) = errors_of(person(*ALL).post(url("add"), TYPED | {"tenant": ""}))["tenant"]
     assert "TENANTFAIR['PERIODIC']" in message
+
+
+@pytest.mark.parametrize(
+    ("field", "typed", "reason"),
+    [
+        ("cron", "0 24 * * *", "bad hour. Use 0 to 23"),
+        ("cron", "0 22-2 * * *", "ranges from low to high"),
+        ("cron", "0 0 30 2 *", "days that the month has"),
+        ("cron", "0 6 * *", "five fields"),
+        *(("timezone", typed, "Did you mean 'Europe/Berlin'?") for typed in ("europe/berlin", "Berlin")),
+        ("timezone", "GMT+2", "no time zone has this name. Use a region"),
+        ("args", "[1, 2]", "too many positional arguments"),
+        ("args", f'["{"x" * 300_000}"]', "bytes"),
+    ],
+    ids=lambda value: value[:20],
+)
+def test_a_refusal_says_what_is_wrong(admin_client, field, typed, reason):
+    (error,) = errors_of(admin_client.post(url("add"), TYPED | {field: typed}))[field]
+
+    assert reason in error

@@ -125,7 +125,10 @@ def exact_time(when: datetime) -> str:
     if is_aside_at(when):
         return _("after its task's pause")
     # Without USE_TZ times are naive, and local already.
-    return (localtime(when) if is_aware(when) else when).isoformat(" ", "seconds")
+    if is_aware(when):
+        with suppress(OverflowError):  # the calendar's first and last hours have no local time in some zones
+            when = localtime(when)
+    return when.isoformat(" ", "seconds")
 
 
 def code(text: object) -> SafeString:

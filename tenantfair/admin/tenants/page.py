@@ -129,7 +129,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         term = typed_tenant(search_term)
         if not term:
             return queryset, False
-        matches = queryset.filter(scope_key__startswith=term)
+        matches = _starting_with(term, queryset)
         if found := names.search(term):
             # As one list of keys, because an OR would make the database walk through all tenants.
             found = [*found, *matches.order_by("pk").values_list("pk", flat=True)[: DEPTH + 1]]
@@ -142,7 +142,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         """Return whether the search finds a tenant by its id or name. A similar id does not count."""
         term, tenants = typed_tenant(request.GET[SEARCH_VAR]), self.get_queryset(request)
         return "\0" not in term and (
-            tenants.filter(scope_key__startswith=term).exists()
+            _starting_with(term, tenants).exists()
             or tenants.filter(scope_key__in=names.search(term)).exists()
         )
 
@@ -271,3 +271,13 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
 
 class PartitionAdmin(PartitionAdminMixin, ThemedModelAdmin):
     """The tenants on the default admin site."""
+
+
+def _starting_with(term: str, tenants: QuerySet[Partition]) -> QuerySet[Partition]:
+    """Return the tenants whose ids start with `term`, or else with it in another case.
+
+    It tries one spelling at a time, because `istartswith` cannot use the index.
+    """
+    spellings = dict.fromkeys([term, term.lower(), term.upper(), term.capitalize()])
+    found = [tenants.filter(scope_key__startswith=each) for each in spellings]
+    return next((each for each in found[:-1] if each.exists()), found[-1])

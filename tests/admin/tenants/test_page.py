@@ -119,6 +119,14 @@ class TestList:
         assert listed(reader, "?q=100%25") == ["100%"]
         assert listed(reader, "?q=_cme") == []
 
+    def test_search_tries_another_case_if_nothing_matches(self, reader: Client) -> None:
+        for tenant in ("acme-logistics", "DE-4711", "Globex Corporation"):
+            policy.put_override(tenant, 1)
+
+        assert listed(reader, "?q=Acme") == ["acme-logistics"]
+        assert listed(reader, "?q=de-") == ["DE-4711"]
+        assert listed(reader, "?q=globex") == ["Globex Corporation"]
+
     @pytest.mark.parametrize(
         ("query", "expected"),
         [

@@ -74,6 +74,7 @@ TENANTFAIR = {
     "SHARE": env("SHARE", default="slots"),
     # The admin shows each customer's name. The tenant id is its slug.
     "TENANT_MODEL": "statements.Customer.slug",
+    "QUEUE_MAX_WAIT": {"default": "1m", "slow": "2h"},
     "PERIODIC": {
         "remind": {
             "task": "example_project.statements.reminders.remind",

@@ -95,6 +95,8 @@ class Settings:
     listen: bool = True
     listen_database: str | None = None
     log_tenants: bool = False
+    metrics_by_task: bool = False
+    queue_max_wait: dict[str, float] = field(default_factory=dict, hash=False)
     task_modules: tuple[str, ...] | None = None
     tenant_from_request: str | None = None
     tenant_model: str | None = None
@@ -473,6 +475,19 @@ def _queue_turns(key: str, value: object) -> tuple[str, ...]:
     return tuple(sorted(set(names)))
 
 
+def _queue_max_wait(key: str, value: object) -> dict[str, float]:
+    if not isinstance(value, Mapping) or not all(map(is_queue_name, value)):
+        wanted = 'a dictionary of queue names and durations, such as {"default": "1m"}'
+        raise _refused(key, wanted, value, "convert it with json.loads()")
+    waits = {}
+    for queue, wait in value.items():
+        try:
+            waits[queue] = read_seconds(wait, 1, 31_536_000)
+        except ValueError as error:
+            raise ConfigurationError(f"{SETTING}[{key!r}][{queue!r}] {error}") from None
+    return waits
+
+
 def _periodic(key: str, value: object) -> dict[str, Any]:
     if not isinstance(value, Mapping):
         # The message leaves the value out, because it holds the arguments of tasks.
@@ -550,6 +565,8 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "LISTEN": _boolean,
     "LISTEN_DATABASE": _alias,
     "LOG_TENANTS": _boolean,
+    "METRICS_BY_TASK": _boolean,
+    "QUEUE_MAX_WAIT": _queue_max_wait,
     "TASK_MODULES": partial(_names, "module"),
     "TENANT_FROM_REQUEST": _path,
     "TENANT_MODEL": _model,

@@ -48,6 +48,14 @@ groups:
           summary: Work on {{ $labels.database }} waits, and nothing moves.
           description: manage.py tenantfair_health --show-tenants names the task and tenant that hold the threads, if any do.
 
+      - alert: TenantfairQueueLate
+        expr: max by (database, queue) (tenantfair_queue_late{level="problem"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The queue {{ $labels.queue }} on {{ $labels.database }} is late.
+          description: Runs wait longer than QUEUE_MAX_WAIT. Add workers for this queue, or pause the task that manage.py tenantfair_health names.
+
       - alert: TenantfairRunsFailing
         expr: max by (database) (tenantfair_problem{kind=~"runs_failing|failures_rising"}) > 0
         for: 2m
@@ -70,7 +78,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The backlog on {{ $labels.database }} keeps growing, or does not drain.
-          description: manage.py tenantfair_health --show-tenants names the task or tenant that causes it. If it names none, add workers.
+          description: manage.py tenantfair_health --show-tenants names the task or tenant that causes it. If it names only a queue, add workers for that.
+
+      - alert: TenantfairTenantLate
+        expr: max by (database, queue) (tenantfair_queue_late{level="warning"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: One tenant is late in the queue {{ $labels.queue }} on {{ $labels.database }}.
+          description: It may have flooded itself. manage.py tenantfair_health --show-tenants names it.
 
       - alert: TenantfairLongAtLimit
         expr: max by (database) (tenantfair_warning{kind="long_at_cap"}) > 0

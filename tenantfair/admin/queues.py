@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
+from datetime import timedelta
 from typing import Any, ClassVar, Final
 from urllib.parse import urlencode
 
@@ -44,7 +45,7 @@ from tenantfair.conf import is_queue_name
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Queue, WorkerStatus
-from tenantfair.monitoring import Wait, breakdown
+from tenantfair.monitoring import Problem, Wait, breakdown, findings
 from tenantfair.monitoring.breakdown import Breakdown
 from tenantfair.policy import QueueLimit
 from tenantfair.policy.queues import count_old_workers
@@ -121,14 +122,19 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
         links, default = Links(access), policy.get_default(using=access.using)
         paused, limits = default.paused_queues, default.queue_limits
         may_limit = self.has_pause_permission(access.request)
-        waits, capacity = _waits_and_workers(access)
+        waits, late, capacity = _waits_and_workers(access)
         oldest = {wait.queue: wait for wait in reversed(waits) if wait.queue is not None}
         names = {*figures.groups, *oldest}
         if capacity is not None:
             names.update(paused, limits, *(worker.queues or () for worker in capacity.workers))
         found = matching(access.request, names)
         found.sort(
-            key=lambda name: (name in paused, name in oldest, figures.groups[name].counts["due"]),
+            key=lambda name: (
+                name in late,
+                name in paused,
+                name in oldest,
+                figures.groups[name].counts["due"],
+            ),
             reverse=True,
         )
         listed = found[:LISTED]
@@ -148,6 +154,8 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
             wait = oldest.get(name)
             limit, running = limits.get(name, QueueLimit()), figures.groups[name].counts["running"]
             cells.append(_wait_cell(wait, limit, running) if wait else "-")
+            if name in late:
+                cells[-1] = format_html("{}<br>{}", cells[-1], _late_badge(late[name]))
             if capacity is not None:
                 cells += _workers(capacity, name, links)
                 url = self.url("changelist", query=urlencode({"limit": name})) if may_limit else ""
@@ -164,14 +172,22 @@ class QueueAdmin(QueueAdminMixin, ThemedModelAdmin):
     """The queues on the default admin site."""
 
 
-def _waits_and_workers(access: Access) -> tuple[list[Wait], Capacity | None]:
-    """Return the dashboard's waits, the longest first, and the workers if the user may know them."""
-    waits, capacity = [], None
+def _waits_and_workers(access: Access) -> tuple[list[Wait], dict[str, Problem], Capacity | None]:
+    """Return the waits, the longest first, the late queues, and the workers if the user may know them."""
+    waits, late, capacity = [], {}, None
     with unless_denied(access.using):
         among = access.unhidden_tenants if access.is_limited else None
-        waits = sorted(monitoring.read(among=among, using=access.using).waits(), key=lambda wait: wait.since)
+        figures = monitoring.read(among=among, using=access.using)
+        late = {each.name: each for each in findings.find(figures, kinds=["queue_late"])}
+        waits = figures.waits() + [each.wait for each in late.values() if each.wait]
+        waits.sort(key=lambda wait: wait.since)
         capacity = None if access.is_limited else read_capacity(access.using)
-    return waits, capacity
+    return waits, late, capacity
+
+
+def _late_badge(problem: Problem) -> str:
+    text = _("late: over %s") % duration(timedelta(seconds=problem.threshold))
+    return badge("late-warning" if problem.is_warning else "late", text)
 
 
 def _wait_cell(wait: Wait, limit: QueueLimit, running: int) -> str:

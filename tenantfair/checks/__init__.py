@@ -193,12 +193,10 @@ def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
     settings = _settings()
     if not any(_our_entries()) and not (settings and settings.frameworks):
         return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
-    problems = map(
-        queue_problem,
-        ()
-        if settings is None
-        else {**settings.queue_caps, **settings.queue_limits, **dict.fromkeys(settings.queue_turns)},
-    )
+    if settings is None:
+        return []
+    names = [*settings.queue_caps, *settings.queue_limits, *settings.queue_turns, *settings.queue_max_wait]
+    problems = map(queue_problem, dict.fromkeys(names))
     return [_warning("tenantfair.W006", problem) for problem in problems if problem]
 
 

@@ -43,7 +43,7 @@ class Wording:
     # A limit has a sentence for each `Explanation.limited_by`, and any other reason one for each `subject`.
     # "%s" stands for the due time of a scheduled run, and otherwise for the queue.
     sentences: Mapping[str, _StrOrPromise] = field(default_factory=dict)
-    # What would help, by `Explanation.limited_by`.
+    # What would help, by `Explanation.limited_by`. "%s" stands for the queue.
     advice: Mapping[str | None, _StrOrPromise] = field(default_factory=dict)
 
 
@@ -134,10 +134,10 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
         advice={None: _("Cancel the runs ahead, or enqueue urgent runs with a higher priority.")}
     ),
     # The sentences of these three depend on what the workers report, so `runs.explanation` has them.
-    "no_worker": Wording(label=_("no worker"), advice={None: _("Start a worker that serves this queue.")}),
+    "no_worker": Wording(label=_("no worker"), advice={None: _("Start a worker that serves the queue %s.")}),
     "workers_full": Wording(
         label=_("workers full"),
-        advice={None: _("Add workers or threads, or give slow work a separate queue with its own worker.")},
+        advice={None: _("Add workers or threads for the queue %s.")},
     ),
     "awaiting_turn": Wording(label=_("awaiting its turn")),
     "behind_key": Wording(

@@ -149,6 +149,12 @@ def require_listed_queue(name: str, queues: Collection[str], alias: str) -> None
         )
 
 
+def listed_queues() -> set[str]:
+    """Return the queues that the entries of TASKS name, without loading a backend."""
+    lists = (entry.get("QUEUES", ["default"]) for entry in task_backends.settings.values())
+    return {str(name) for names in lists for name in names}
+
+
 def queue_problem(name: str) -> str | None:
     """Return a sentence that lists the known queues, or None if a backend accepts runs for this one."""
     if get_settings().frameworks:

@@ -1,4 +1,4 @@
-"""The counters and histograms of this process. No label names a tenant, run or task.
+"""The counters and histograms of this process. No label names a tenant or run.
 
 `connect()` counts claims from the `claim_observed` signal; a worker counts the rest by `increment()`.
 `snapshot()` is a consistent copy of the counters, `render()` the Prometheus text format, version 0.0.4.

@@ -11,7 +11,17 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from tenantfair.metrics.families import FAMILIES, HISTOGRAMS, Family, Histogram
+from tenantfair.metrics import by_task
+from tenantfair.metrics.families import (
+    FAMILIES,
+    HISTOGRAMS,
+    OUTCOMES,
+    TASK_ATTEMPTS,
+    TASK_DURATION,
+    TASK_WAIT,
+    Family,
+    Histogram,
+)
 from tenantfair.metrics.store import Key, export, histogram_keys
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
@@ -39,6 +49,27 @@ class LocalCollector(Collector):
             yield _counter(family, values)
         for histogram in self._histograms:
             yield _histogram(histogram, values)
+
+
+class WorkerCollector(LocalCollector):
+    """Adds the metrics by task, if this process has counted any or got them from its workers."""
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield every counter and histogram."""
+        yield from super().collect()
+        if not (rows := sorted(by_task.export().items())):
+            return
+        labels = ["task", "queue"]
+        attempts = CounterMetricFamily(TASK_ATTEMPTS.name, TASK_ATTEMPTS.help, labels=[*labels, "outcome"])
+        for (pair, row), outcome in product(rows, OUTCOMES):
+            attempts.add_metric([*pair, outcome], row.get(outcome, 0))
+        yield attempts
+        for each in (TASK_WAIT, TASK_DURATION):
+            metric, bounds = HistogramMetricFamily(each.name, each.help, labels=labels), _bounds(each)
+            for pair, row in rows:
+                counts = accumulate(row.get((each.name, index), 0) for index in range(len(bounds)))
+                metric.add_metric(pair, list(zip(bounds, counts, strict=True)), row.get(each.name, 0))
+            yield metric
 
 
 def registry_of(*collectors: Collector) -> CollectorRegistry:
@@ -71,13 +102,16 @@ def _counter(family: Family, values: Mapping[Key, float]) -> Metric:
     return metric
 
 
+def _bounds(histogram: Histogram) -> list[str]:
+    return [dict(labels)["le"] for _, labels in histogram_keys(histogram)[1]]
+
+
 def _histogram(histogram: Histogram, values: Mapping[Key, float]) -> Metric:
     total, buckets = histogram_keys(histogram)
-    bounds = (dict(labels)["le"] for _, labels in buckets)
     counts = accumulate(values.get(key, 0) for key in buckets)
     return HistogramMetricFamily(
         histogram.name,
         histogram.help,
-        buckets=list(zip(bounds, counts, strict=True)),
+        buckets=list(zip(_bounds(histogram), counts, strict=True)),
         sum_value=values.get(total, 0),
     )

@@ -1,7 +1,8 @@
 """Declares the counters and histograms of a process.
 
 Every label value comes from a closed set written here; anything else is counted as `other`. So no tenant,
-scope, run, task path, cursor or token can become a label, whatever a caller passes.
+scope, run, task path, cursor or token can become a label, whatever a caller passes. The exception is
+`METRICS_BY_TASK`, whose labels `by_task.py` bounds.
 """
 
 from __future__ import annotations
@@ -30,6 +31,18 @@ _REFUSALS: Final = (
     "inactive_engine",
     "malformed_policy",
     "open_transaction",
+)
+OUTCOMES: Final = (
+    "completed",
+    "retry",
+    "failed",
+    "yielded",
+    "snoozed",
+    "waiting",
+    "released",
+    "abandoned",
+    "crashed",
+    "expired",
 )
 
 FAMILIES: Final = (
@@ -91,20 +104,7 @@ FAMILIES: Final = (
     Family(
         name="tenantfair_task_outcomes_total",
         help="Leases that ended here, by outcome.",
-        labels={
-            "outcome": (
-                "completed",
-                "retry",
-                "failed",
-                "yielded",
-                "snoozed",
-                "waiting",
-                "released",
-                "abandoned",
-                "crashed",
-                "expired",
-            )
-        },
+        labels={"outcome": OUTCOMES},
     ),
     Family(name="tenantfair_task_seconds_total", help="Seconds that tasks have run here."),
     Family(
@@ -181,3 +181,10 @@ DURATION: Final = Histogram(
     name="tenantfair_task_duration_seconds", help="Seconds that each attempt has run here."
 )
 HISTOGRAMS: Final = (WAIT, DURATION)
+
+# With `METRICS_BY_TASK`. Each also has the labels `task` and `queue`.
+TASK_ATTEMPTS: Final = Family(
+    name="tenantfair_by_task_attempts_total", help="Attempts, by outcome.", labels={"outcome": OUTCOMES}
+)
+TASK_WAIT: Final = Histogram(name="tenantfair_by_task_wait_seconds", help="Seconds from due to claimed.")
+TASK_DURATION: Final = Histogram(name="tenantfair_by_task_duration_seconds", help="Seconds of each attempt.")

@@ -12,6 +12,7 @@ from functools import cache, lru_cache
 from threading import Lock
 from typing import Any, Final
 
+from tenantfair.metrics import by_task
 from tenantfair.metrics.families import FAMILIES, OTHER, Histogram
 from tenantfair.signals import claim_observed
 
@@ -85,6 +86,7 @@ def merge(exported: Mapping[Key, float]) -> None:
 
 def reset() -> None:
     """Clear all counters and histograms. Use it in tests and after a fork."""
+    by_task.take()
     with _lock:
         _values.clear()
 

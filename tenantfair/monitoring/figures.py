@@ -22,6 +22,7 @@ from tenantfair.models import Partition, Run, Schedule, Survey, WorkerStatus
 from tenantfair.models.runs import lease_has_expired
 from tenantfair.monitoring.backlog import Backlog, read_backlog
 from tenantfair.monitoring.loads import MEASURES, NO_RUNS, STATES, Count, Measure, TenantLoad, Wait, measure
+from tenantfair.monitoring.queue_waits import targets, unexplained, watched_queues
 from tenantfair.monitoring.retries import Restarts, Retries, read_restarts, read_retries
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.monitoring.trend import Trend
@@ -36,6 +37,7 @@ LIVE_TENANTS: Final = 250
 # A count of the whole domain reads at most this many rows.
 LIVE_ROWS: Final = 1000
 _TENANTS_PER_PROBE: Final = 25
+_TENANTS_PER_QUEUE_PROBE: Final = 10
 _LATEST_FINISHED: Final = 100
 # The totals of an older survey are ignored.
 _SURVEY_LIFETIME: Final = timedelta(minutes=30)
@@ -236,6 +238,24 @@ class Figures:
     def waits(self) -> list[Wait]:
         """Return the waits of all measured tenants."""
         return [wait for tenant in self.tenants for wait in tenant.waits]
+
+    @cached_property
+    def queue_waits(self) -> dict[str, list[Wait]]:
+        """By queue, the waits that no pause, cap, rate or key explains, the longest first."""
+        with index_scans_only(self.using):
+            waits = self.waits() + ([] if self.is_complete else self._probe_queues())
+            return unexplained(waits, self.capacity, self.policy, self.using)
+
+    def _probe_queues(self) -> list[Wait]:
+        """Measure more tenants of each queue. Those of one crowded queue can fill the sample."""
+        queues = watched_queues(self.capacity, self.waits())
+        sizes = {"tenants": _TENANTS_PER_QUEUE_PROBE, "runs": LIVE_ROWS, "limit": LIVE_TENANTS}
+        params = {"queues": queues, "targets": list(map(targets().get, queues)), **sizes}
+        keys = {key for (key,) in self._database.rows("probe_queues", params)}
+        keys -= {tenant.scope_key for tenant in self.tenants}
+        if self.among is not None:
+            keys = set(self.among.using(self.using).filter(pk__in=keys).values_list("pk", flat=True))
+        return [wait for tenant in measure(self._database, keys, self.capacity) for wait in tenant.waits]
 
     def rank(self, by: Measure, *, limit: int = 10, cause: Cause | None = None) -> list[TenantLoad]:
         """Return the first tenants by a measure, the highest first, leaving out those where it is zero.

@@ -164,6 +164,11 @@ def measure(database: Database, scope_keys: Iterable[str], capacity: Capacity) -
     return list(map(load, rows))
 
 
+def has_just_moved(wait: Wait) -> bool:
+    """Return whether a thread is free, and a run of the waiting tenant has only just started or ended."""
+    return wait.cause == "awaiting_turn" and wait.stalled_for < min(_BETWEEN_RUNS, wait.wait)
+
+
 def _key_wait(row: dict[str, Any], backlog: KeyBacklog, capacity: Capacity) -> Wait:
     age, workers = max(row["now"] - backlog.since, _NO_TIME), capacity.cause(backlog.queue)
     return Wait(row["scope_key"], backlog.queue, "behind_key", backlog.since, age, _NO_TIME, workers=workers)

@@ -24,10 +24,12 @@ from tenantfair.core.task_options import Seconds
 from tenantfair.db.dedicated import reading_within
 from tenantfair.exceptions import ConfigurationError, InvalidOption
 from tenantfair.metrics import CONTENT_TYPE
+from tenantfair.metrics.by_task import REST
 from tenantfair.metrics.exposition import registry_of
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.figures import Figures, read
 from tenantfair.monitoring.findings import KINDS, PROBLEM_KINDS, WARNING_KINDS, find
+from tenantfair.monitoring.queue_waits import targets, watched_queues
 from tenantfair.monitoring.shared_gauges import recent_or_new
 from tenantfair.monitoring.survey import LEADERS
 from tenantfair.monitoring.wanted import queue_names, wanted_threads
@@ -80,6 +82,12 @@ STALL: Final = Gauge(
 TENANT_WAIT: Final = Gauge(
     "tenantfair_tenant_wait_seconds", "The wait of each tenant that waits longest.", ("tenant", "cause")
 )
+QUEUE_WAIT: Final = Gauge(
+    "tenantfair_queue_wait_seconds", "The longest wait that no pause, cap, rate or key explains.", ("queue",)
+)
+QUEUE_LATE: Final = Gauge(
+    "tenantfair_queue_late", "1 while QUEUE_MAX_WAIT gives a problem or a warning.", ("queue", "level")
+)
 PROBLEM: Final = Gauge("tenantfair_problem", "1 while tenantfair_health finds this problem.", ("kind",))
 WARNING: Final = Gauge("tenantfair_warning", "1 while tenantfair_health gives this warning.", ("kind",))
 GAUGES: Final = (
@@ -98,6 +106,8 @@ GAUGES: Final = (
     WAIT,
     STALL,
     TENANT_WAIT,
+    QUEUE_WAIT,
+    QUEUE_LATE,
 )
 # Only a collector with `queues` has this gauge.
 WANTED: Final = Gauge(
@@ -136,6 +146,15 @@ def samples(figures: Figures, top_tenants: int, queues: Sequence[str] = ()) -> I
     for tenant in figures.rank("wait", limit=top_tenants):
         longest = tenant.waits[0]
         yield Sample(TENANT_WAIT, longest.wait.total_seconds(), (tenant.scope_key, longest.cause))
+    yield from _queue_waits(figures)
+
+
+def _queue_waits(figures: Figures) -> Iterator[Sample]:
+    seconds = dict.fromkeys(watched_queues(figures.capacity, figures.waits()), 0.0)
+    for queue, waits in figures.queue_waits.items():
+        label = queue if queue in seconds else REST
+        seconds[label] = max(seconds.get(label, 0), waits[0].wait.total_seconds())
+    return (Sample(QUEUE_WAIT, wait, (queue,)) for queue, wait in seconds.items())
 
 
 def _findings(figures: Figures) -> Iterator[Sample]:
@@ -144,9 +163,14 @@ def _findings(figures: Figures) -> Iterator[Sample]:
         () if "tenantfair_activitybucket" in figures.readable else ("failures_rising", "too_many_failures")
     )
     kinds = [kind for kind in KINDS if kind not in left_out]
-    found = {(WARNING if each.is_warning else PROBLEM, each.kind) for each in find(figures, kinds=kinds)}
+    findings = find(figures, kinds=kinds)
+    found = {(WARNING if each.is_warning else PROBLEM, each.kind) for each in findings}
     for gauge, known in ((PROBLEM, PROBLEM_KINDS), (WARNING, WARNING_KINDS)):
         yield from (Sample(gauge, (gauge, kind) in found, (kind,)) for kind in known if kind in kinds)
+    late = {(each.name, each.is_warning) for each in findings if each.kind == "queue_late"}
+    for queue in targets():
+        for level in ("problem", "warning"):
+            yield Sample(QUEUE_LATE, (queue, level == "warning") in late, (queue, level))
 
 
 class DomainCollector(Collector):

@@ -12,6 +12,7 @@ from django.db import Error
 
 from tenantfair import __version__
 from tenantfair.conf import get_settings
+from tenantfair.core.values import listed_queues
 from tenantfair.db import Database
 
 # Below Prometheus's usual interval of 15 s, so that no target reports one reading twice.
@@ -46,4 +47,5 @@ def _reader(role: str, queues: Sequence[str]) -> str:
     settings = get_settings()
     loop = settings.event_loop, settings.event_loop_connections, settings.event_loop_sync_connections
     facts = [__version__, role, sorted(map(str, settings.periodic)), settings.retention, loop, queues]
+    facts += [settings.queue_max_wait, sorted(listed_queues())]
     return sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]

@@ -24,7 +24,7 @@ from tenantfair.core.task_options import Seconds
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution.sessions import pools
-from tenantfair.metrics.exposition import LocalCollector
+from tenantfair.metrics.exposition import WorkerCollector
 from tenantfair.runs import Outcome
 from tenantfair.telemetry.failures import skip_unread_framework_records
 from tenantfair.worker.config import WorkerConfig, worker_log
@@ -298,7 +298,7 @@ class Worker:
         ready = [state for state in self._databases.states.values() if state.is_ready and not state.is_served]
         if ready and not self._runtimes:
             if config.metrics_address:
-                self._metrics_server = open_server(config.metrics_address, LocalCollector(), config.aliases)
+                self._metrics_server = open_server(config.metrics_address, WorkerCollector(), config.aliases)
             metrics.connect()
             metrics.increment("tenantfair_worker_events_total", event="started")
         for state in ready:

@@ -53,7 +53,7 @@ def _stub(source: str) -> str:
 def tables() -> dict[str, str]:
     """Return the rows of each table, as Markdown, by its name."""
     from tenantfair import certify, checks, doctor
-    from tenantfair.metrics.families import FAMILIES, HISTOGRAMS
+    from tenantfair.metrics.families import FAMILIES, HISTOGRAMS, TASK_ATTEMPTS, TASK_DURATION, TASK_WAIT
     from tenantfair.monitoring.prometheus import GAUGES, WANTED
 
     return {
@@ -72,6 +72,7 @@ def tables() -> dict[str, str]:
             for each in FAMILIES
         ),
         "histograms": _rows((each.name, each.help) for each in HISTOGRAMS),
+        "tasks": _rows((each.name, each.help) for each in (TASK_ATTEMPTS, TASK_WAIT, TASK_DURATION)),
     }
 
 

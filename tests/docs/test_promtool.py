@@ -6,7 +6,8 @@ import pytest
 import yaml
 from prometheus_client import generate_latest
 
-from tenantfair.metrics.exposition import LocalCollector, registry_of
+from tenantfair.metrics import by_task
+from tenantfair.metrics.exposition import WorkerCollector, registry_of
 from tenantfair.monitoring.findings import PROBLEM_KINDS, WARNING_KINDS
 from tenantfair.monitoring.prometheus import DomainCollector
 from tests.support.factories import policy_in_force
@@ -42,6 +43,8 @@ INCIDENTS = {
     "TenantfairNoWorker": found("no_worker", "stalled"),
     "TenantfairQueueUnserved": found("queue_unserved"),
     "TenantfairTenantStalled": found("stalled"),
+    "TenantfairQueueLate": {'queue_late{queue="mail",level="problem"}': "1+0"},
+    "TenantfairTenantLate": {'queue_late{queue="mail",level="warning"}': "1+0"},
     "TenantfairWorkersBehind": found("workers_behind"),
     "TenantfairLongAtLimit": found("long_at_cap"),
     "TenantfairLeasesExpired": found("expired_leases"),
@@ -110,9 +113,11 @@ def test_the_dashboards_queries_are_valid(tmp_path):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_scrape_follows_the_naming_rules():
+def test_a_scrape_follows_the_naming_rules(settings, monkeypatch):
     policy_in_force()
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_MAX_WAIT": {"default": "1m"}}
+    monkeypatch.setattr(by_task, "_rows", {("shop.send", "default"): {}})
 
     promtool(
-        "check", "metrics", text=generate_latest(registry_of(LocalCollector(), DomainCollector())).decode()
+        "check", "metrics", text=generate_latest(registry_of(WorkerCollector(), DomainCollector())).decode()
     )

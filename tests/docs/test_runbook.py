@@ -36,6 +36,7 @@ INCIDENTS = {
     "Nothing starts": "test_nothing_starts",
     "Tasks hang": "test_tasks_hang",
     "The backlog keeps growing": None,
+    "A queue is late": "test_a_queue_is_late",
     "A queue keeps being paused": None,
     "One tenant floods the queue": "test_one_tenant_floods",
     "A tenant or a run waits": "test_a_tenant_waits",
@@ -149,6 +150,35 @@ def test_tasks_hang(steps):
     runs.finish([runs.Released(lease_of(run), started=True) for run in Run.objects.filter(tenant_id="acme")])
 
     assert [lease.tenant_id for lease in claim(4).leases] == ["globex"]
+
+
+def test_a_queue_is_late(steps, settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_MAX_WAIT": {"default": "1h"}}
+    worker_status(busy=4, seen_at=ago(-600))
+    add_runs([f"t{number}" for number in range(300)], wake_at=ago(7200))
+    claim(4)
+    mail = runs.enqueue(tasks.echo, tenant_id="last")
+
+    assert re.search(f"The queue 'default' is late.* threads run {SEND}", steps.run(exit_code=1))
+    steps.run()
+
+    assert manage("tenantfair_health")[0] == 0
+    assert mail in [lease.run_id for _ in range(20) for lease in claim(4).leases]
+
+
+@pytest.mark.parametrize(("queue_caps", "mails"), [({}, 0), ({"slow": 1}, 1)])
+def test_a_cap_on_the_slow_queue_keeps_a_slot_for_mail(settings, queue_caps, mails):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_CAPS": queue_caps}
+    policy.synchronize()
+    policy.put_override("acme", 2)
+    add_runs("acme", 9, queue_name="slow")
+    first, *_ = claim(9, queues=["slow"]).leases
+    add_runs("acme", priority=10)
+
+    runs.finish([runs.Completed(first, None)])
+    assert len(claim(9, queues=["slow"]).leases) == 1
+
+    assert len(claim(9, queues=["default"]).leases) == mails
 
 
 def test_one_tenant_floods(steps):

@@ -6,7 +6,8 @@ from collections import defaultdict
 import pytest
 from django.core.management import get_commands
 
-from tenantfair.metrics.exposition import LocalCollector, registry_of
+from tenantfair.metrics import by_task
+from tenantfair.metrics.exposition import WorkerCollector, registry_of
 from tenantfair.monitoring.prometheus import DomainCollector
 from tests.support.docs_pages import DOCS, table
 from tests.support.factories import policy_in_force, run_in
@@ -14,12 +15,14 @@ from tests.support.monitoring.alerting import RULES, RULES_FILE, TARGETS
 
 
 @pytest.mark.django_db(transaction=True)
-def test_every_metric_label_and_label_value_exists():
+def test_every_metric_label_and_label_value_exists(settings, monkeypatch):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_MAX_WAIT": {"default": "1m"}}
+    monkeypatch.setattr(by_task, "_rows", {("shop.send", "default"): {}})
     policy_in_force()
     run_in("queued")
     served = defaultdict(lambda: defaultdict(set))
     collector = DomainCollector(top_tenants=1, queues=["default"])
-    for family in registry_of(LocalCollector(), collector).collect():
+    for family in registry_of(WorkerCollector(), collector).collect():
         for sample in family.samples:
             labels = served[sample.name]
             for label, value in sample.labels.items():

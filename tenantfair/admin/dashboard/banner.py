@@ -48,7 +48,8 @@ class Alert(NamedTuple):
 
 def alerts(figures: Figures, links: Links) -> list[Alert]:
     """Return an alert for each problem and then for each warning."""
-    found = {each.kind: each for each in findings.find(figures)}
+    everything = findings.find(figures)
+    found = {each.kind: each for each in everything}
     # Two findings of one incident share a line.
     if "no_worker" in found:
         found.pop("stalled", None)
@@ -56,7 +57,9 @@ def alerts(figures: Figures, links: Links) -> list[Alert]:
         found["failures_rising"] = replace(
             found["failures_rising"], task_path=lasting.task_path, error=lasting.error
         )
-    return [_WORDS[kind](problem, links) for kind, problem in found.items()]
+    # Only late queues have several findings of one kind.
+    shown = (each if each.kind == "queue_late" else found.get(each.kind) for each in everything)
+    return [_WORDS[each.kind](each, links) for each in shown if each]
 
 
 def _alert(problem: Problem, headline: str, detail: str, remedy: str, url: str, cause: str = "") -> Alert:
@@ -82,6 +85,11 @@ def _with_tenant(detail: str, problem: Problem, links: Links) -> str:
     return " ".join([_("Tenant: %s.") % name, detail]).rstrip() if name else detail
 
 
+def _with_queue(detail: str, problem: Problem) -> str:
+    queue = problem.wait and problem.wait.queue
+    return " ".join([_("Queue: %s.") % quoted(queue), detail]) if queue else detail
+
+
 def _growth(problem: Problem) -> str:
     return _("The backlog grows by %s runs a minute.") % number(round(problem.growth))
 
@@ -101,7 +109,7 @@ def _no_worker(problem: Problem, links: Links) -> Alert:
         return _of_workers(problem, links, _("No worker is running."), detail)
     headline, detail = _("No worker serves some of your runs."), _("A run has waited for %s.")
     url = links.runs(state="due", tenant=problem.wait.scope_key)
-    return _alert(problem, headline, detail % _span(problem), _("Show due runs"), url)
+    return _alert(problem, headline, _with_queue(detail % _span(problem), problem), _("Show due runs"), url)
 
 
 def _queue_unserved(problem: Problem, links: Links) -> Alert:
@@ -131,15 +139,43 @@ def _stalled(problem: Problem, links: Links) -> Alert:
             text = _(
                 "A tenant has not been served for %s despite free threads. Run “manage.py tenantfair_doctor”."
             )
-    return _of_threads(problem, links, headline, text % span)
+    return _of_threads(problem, links, headline, _with_queue(text % span, problem))
+
+
+def _queue_late(problem: Problem, links: Links) -> Alert:
+    queue, target = quoted(problem.name), duration(timedelta(seconds=problem.threshold))
+    headline = _("The queue %s is late.") % queue
+    detail = _("A run has waited for %(wait)s, and the target is %(target)s.")
+    detail %= {"wait": _span(problem), "target": target}
+    if links.access.is_limited:
+        # They see neither the workers, nor whether other tenants are late.
+        url = links.runs(state="due", queue=problem.name)
+        return _alert(problem, headline, detail, _("Show due runs"), url)
+    if problem.wait and problem.wait.cause == "no_worker":
+        return _of_workers(problem, links, headline, f"{detail} {WORDING['no_worker'].advice[None] % queue}")
+    if problem.scope_key is not None:
+        text = _("No other tenant is late.")
+        detail, url = _with_tenant(f"{detail} {text}", problem, links), links.tenant_page(problem.scope_key)
+        return _alert(problem, headline, detail, _("Open the tenant"), url)
+    if problem.slowdown:
+        return _of_slowed_task(problem, links, headline, detail)
+    detail = f"{detail} {WORDING['workers_full'].advice[None] % queue}"
+    if problem.task_path:
+        text = _("Most busy threads run one task. If it can wait, pause it instead.")
+        return _of_task(problem, links, headline, f"{detail} {text}")
+    return _of_workers(problem, links, headline, detail)
+
+
+def _of_slowed_task(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
+    text = _("The runs of one task take %s times as long as before. Find out why.")
+    return _of_task(problem, links, headline, f"{detail} {text % number(round(problem.slowdown))}")
 
 
 def _workers_behind(problem: Problem, links: Links) -> Alert:
     headline = _growth(problem) if problem.growth else _("The workers are behind.")
-    detail = _("A run has waited for a thread for %s.") % _span(problem)
+    detail = _with_queue(_("A run has waited for a thread for %s.") % _span(problem), problem)
     if problem.slowdown:
-        text = _("The runs of one task take %s times as long as before. Find out why.")
-        return _of_task(problem, links, headline, f"{detail} {text % number(round(problem.slowdown))}")
+        return _of_slowed_task(problem, links, headline, detail)
     if problem.scope_key is not None:
         text = _(
             "Most due runs are one tenant's, and the others are served. Pause it if they are not wanted."
@@ -452,6 +488,7 @@ _WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
     "no_worker": _no_worker,
     "queue_unserved": _queue_unserved,
     "stalled": _stalled,
+    "queue_late": _queue_late,
     "expired_leases": _expired_leases,
     "failures_rising": _failures_rising,
     "runs_failing": _runs_failing,

@@ -20,6 +20,7 @@ from tenantfair.admin.base.markup import cause_badge, duration, link, moment, wi
 from tenantfair.admin.runs.filters import PERIODS, RunFilters
 from tenantfair.admin.runs.listing import failed_runs
 from tenantfair.core.display import printable
+from tenantfair.core.values import listed_queues
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT
 from tenantfair.monitoring import Count, Figures, TenantLoad, Wait
@@ -45,6 +46,7 @@ def waits(figures: Figures, links: Links) -> Table:
     rows = [
         {
             "tenant": links.tenant(tenant.scope_key),
+            "queue": printable(wait.queue or "-"),
             "cause": _cause(wait),
             "wait": duration(wait.wait),
             "backlog": _held_back(tenant, links),
@@ -52,7 +54,8 @@ def waits(figures: Figures, links: Links) -> Table:
         for pairs in by_cause.values()
         for wait, tenant in pairs[:MAX_ROWS_PER_CAUSE]
     ]
-    return {"rows": rows, "url": links.tenants_by("oldest_wait")}
+    queues = listed_queues() | {wait.queue for wait in figures.waits() if wait.queue}
+    return {"rows": rows, "url": links.tenants_by("oldest_wait"), "has_queues": len(queues) > 1}
 
 
 def _cause(wait: Wait) -> SafeString:

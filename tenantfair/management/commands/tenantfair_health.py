@@ -111,7 +111,7 @@ def _probe(thresholds: Thresholds, kinds: list[str], options: dict[str, Any], al
         "waits": [_wait_as_json(wait, show_tenants) for wait in waits],
         "all_tenants_measured": figures.is_complete,
     }
-    found = ", ".join(problem.kind for problem in problems)
+    found = ", ".join(dict.fromkeys(problem.kind for problem in problems))
     text = "\n\n".join(_paragraphs(problems, warnings, totals, waits, show_tenants))
     return Answer(text, document, CommandError(f"unhealthy: {found}") if problems else None)
 

@@ -1,7 +1,7 @@
 """Finds what is wrong now. The dashboard's banner, `tenantfair_health` and the alert rules all ask here.
 
-Each kind has at most one finding, about its worst case. Figures that are limited to some tenants give the
-findings of those tenants.
+Each kind has at most one finding, about its worst case; `queue_late` has one for each queue. Figures that are
+limited to some tenants give the findings of those tenants.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from tenantfair.monitoring.findings import (
     culprits,
     dropped,
     failures,
+    lateness,
     pauses,
     schedules,
     slow,
@@ -39,6 +40,7 @@ __all__ = ["KINDS", "PROBLEM_KINDS", "WARNING_KINDS", "Problem", "Thresholds", "
 _RULES: Final[Mapping[Callable[[Figures, Thresholds], Iterator[Problem]], set[Kind]]] = {
     workers.missing: {"no_worker", "too_few_workers"},
     stalls.worst: {"queue_unserved", "stalled"},
+    lateness.queues: {"queue_late"},
     workers.long_waits: {"long_wait"},
     workers.counts: {"expired_leases", "backlog"},
     workers.listeners: {"listener_down"},

@@ -30,6 +30,14 @@ def majority(names: Iterable[str], among: int | None = None) -> str:
     return next((name for name, count in counts.items() if 2 * count > whole), "")
 
 
+def with_queue(problem: Problem) -> Problem:
+    """Add the queue of the problem's wait, unless the message has it."""
+    queue = problem.wait and problem.wait.queue
+    if not queue or repr(queue) in problem.message:
+        return problem
+    return replace(problem, message=f"{problem.message} Queue: {queue!r}.")
+
+
 def with_holder(problem: Problem, figures: Figures, longer_than: timedelta) -> Problem:
     """Add the task and the tenant whose long runs hold most of the threads that the problem's wait is for."""
     if problem.wait is None or problem.wait.cause not in {"workers_full", "at_cap"}:

@@ -19,6 +19,7 @@ ProblemKind = Literal[
     "too_few_workers",
     "queue_unserved",
     "stalled",
+    "queue_late",
     "long_wait",
     "expired_leases",
     "backlog",
@@ -58,6 +59,7 @@ KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 # These problems are only warnings while the rest of the service works: see `Problem.is_contained`.
 _CONTAINABLE: Final[tuple[Kind, ...]] = (
     "stalled",
+    "queue_late",
     "runs_failing",
     "retry_loop",
     "schedule_not_firing",
@@ -169,7 +171,7 @@ class Problem:
     error: str = ""
     # The tenant, if the finding is about only one, or the one that a warning is mostly about.
     scope_key: str | None = None
-    # The name of the periodic task or of what is paused, the id of the batch, or what holds vacuum back.
+    # The periodic task, the late queue or what is paused, the id of the batch, or what holds vacuum back.
     name: str = ""
     # The primary key of the slow run, or of the periodic task's row.
     pk: int | None = None

@@ -10,7 +10,7 @@ from typing import Final
 from tenantfair.db import Database
 from tenantfair.models.batches import BATCH_STATE, Batch
 from tenantfair.monitoring.figures import Figures
-from tenantfair.monitoring.findings.culprits import with_holder, with_slowed_task
+from tenantfair.monitoring.findings.culprits import with_holder, with_queue, with_slowed_task
 from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
 from tenantfair.monitoring.loads import TenantLoad, Wait
 
@@ -59,9 +59,8 @@ def starts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     ]
     late.sort(key=lambda wait: wait.since)
     if figures.among is None and (for_threads := [wait for wait in late if wait.cause in _FOR_THREADS]):
-        yield _with_cause(
-            _of_wait("workers_behind", "for a thread", for_threads[0], growth), for_threads, figures
-        )
+        found = with_queue(_of_wait("workers_behind", "for a thread", for_threads[0], growth))
+        yield _with_cause(found, for_threads, figures)
     limited = (wait for wait in late if wait.cause == "at_cap" or (growth and wait.cause == "rate_limited"))
     if held := next(_behind_a_held_cap(figures, thresholds), None):
         yield held

@@ -13,7 +13,7 @@ from typing import Final
 
 from tenantfair.monitoring.completions import is_pruned, read_completions
 from tenantfair.monitoring.figures import Figures
-from tenantfair.monitoring.findings.culprits import majority, with_blocker, with_holder
+from tenantfair.monitoring.findings.culprits import majority, with_blocker, with_holder, with_queue
 from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
 from tenantfair.monitoring.loads import Wait
 from tenantfair.monitoring.movement import NEVER, Movement, Movements, read_postponed
@@ -32,7 +32,7 @@ def worst(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         found.setdefault(each.kind, each)
     long = min(_limit(thresholds.max_stall), _limit(thresholds.max_standstill))
     for each in found.values():
-        yield with_blocker(with_holder(each, figures, long), figures)
+        yield with_blocker(with_holder(with_queue(each), figures, long), figures)
 
 
 def every(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from tenantfair.monitoring.figures import Figures
-from tenantfair.monitoring.findings.culprits import majority, with_blocker
+from tenantfair.monitoring.findings.culprits import majority, with_blocker, with_queue
 from tenantfair.monitoring.findings.records import Problem, Thresholds
 from tenantfair.monitoring.loads import Count
 
@@ -31,7 +31,7 @@ def long_waits(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     if worst and thresholds.max_wait is not None and worst.unexplained > thresholds.max_wait:
         seconds = worst.unexplained.total_seconds()
         message = f"A due run has waited {seconds:.0f} s, and no limit holds it back ({worst.cause})."
-        yield Problem("long_wait", seconds, thresholds.max_wait.total_seconds(), message, worst)
+        yield with_queue(Problem("long_wait", seconds, thresholds.max_wait.total_seconds(), message, worst))
 
 
 def counts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:

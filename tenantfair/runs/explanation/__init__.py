@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Literal
+from typing import Final, Literal
 from uuid import UUID
 
 from django.utils import timezone
@@ -19,6 +19,9 @@ from tenantfair.core.display import printable, quoted
 from tenantfair.core.reasons import BATCH_ENDS, LOCK_ADVICE, READ_ONLY_ADVICE, RESERVE_ADVICE, WORDING, Reason
 from tenantfair.runs.attempts.isolating import IsolationReason
 from tenantfair.runs.successors.serial_keys import BEHIND_LIMIT
+
+# Those of Django and Celery. Work in any other queue has been given its own.
+_DEFAULT_QUEUES: Final = ("default", "celery")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -155,7 +158,10 @@ class Explanation:
                 " each tenant with QUEUE_CAPS."
             )
         if self.lacks_threads:
-            return _("The runs also fill most of the threads. Add workers before you raise the rate.")
+            text = _(
+                "The runs also fill most threads of the queue %s. Add workers before you raise the rate."
+            )
+            return text % _queue(self)
         if self.resumes_at is not None:
             return _("If the pause keeps returning, check the service that the queue's tasks call.")
         if self.has_long_runs:
@@ -163,19 +169,26 @@ class Explanation:
                 "All their runs have lasted over a minute. If those hang, more workers would hang too: pause"
                 " their task and restart the workers."
             )
-        return str(WORDING[self.reason].advice.get(self.limited_by, ""))
+        return _usual_advice(self)
 
     @property
     def missing_worker(self) -> str:
         """The sentence and the advice about a missing worker, if a cap or rate hides it from `reason`."""
         if self.workers != 0 or self.is_read_only or self.reason in {"no_worker", "paused"}:
             return ""
-        advice = WORDING["no_worker"].advice[None]
-        return " ".join([_("No worker serves the queue %s.") % _queue(self), str(advice)])
+        advice = WORDING["no_worker"].advice[None] % _queue(self)
+        return " ".join([_("No worker serves the queue %s.") % _queue(self), advice])
 
     def __str__(self) -> str:
         advice = self.advice_for_reason if self.missing_worker else self.advice
         return f"{self.missing_worker} {self.sentence} {advice}".strip()
+
+
+def _usual_advice(why: Explanation) -> str:
+    advice = str(WORDING[why.reason].advice.get(why.limited_by, "")).replace("%s", _queue(why))
+    if why.reason == "workers_full" and why.queue in _DEFAULT_QUEUES:
+        return " ".join([advice, _("If it has slow work, give that a separate queue with its own worker.")])
+    return advice
 
 
 def _advice_for_obstacle(why: Explanation) -> str:
@@ -188,10 +201,11 @@ def _advice_for_obstacle(why: Explanation) -> str:
         return _("Cancelled tasks still hold the threads. Wait for them to stop, or shorten CANCEL_GRACE.")
     if why.own_runs_in_way:
         text = _(
-            "The tenant's other work holds %(threads)s threads, and a priority frees none. Give that work a"
-            " queue of its own, with a lower cap in QUEUE_CAPS, such as %(cap)s."
+            "The tenant's other work holds %(threads)s threads, and a priority frees none. Give that work's"
+            " queue a lower cap in QUEUE_CAPS, such as %(cap)s. If it is in %(queue)s too, move it first."
         )
-        return text % {"threads": _number(why.own_runs_in_way), "cap": why.own_runs_in_way // 2}
+        threads = why.own_runs_in_way
+        return text % {"threads": _number(threads), "cap": threads // 2, "queue": _queue(why)}
     return ""
 
 

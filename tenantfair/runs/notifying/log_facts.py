@@ -1,4 +1,4 @@
-"""Builds the text and the `extra` of log records about one run."""
+"""Builds the text and the `extra` of log records about one run, and its labels."""
 
 from __future__ import annotations
 
@@ -22,6 +22,11 @@ def run_facts(run: Lease | Poisoned) -> dict[str, Any]:
     if isinstance(run, Lease):
         facts["attempt"] = run.attempt
     return facts | {"tenant": run.tenant_id} if get_settings().log_tenants else facts
+
+
+def task_and_queue(lease: Lease) -> tuple[str, str]:
+    """Return a run's labels in the metrics by task. Another framework's task has its own name."""
+    return frameworks.task_name(lease.task_path), lease.queue_name
 
 
 def end_facts(lease: Lease, seconds: float) -> dict[str, Any]:

@@ -23,10 +23,11 @@ from django.db import Error
 
 from tenantfair import metrics, runs
 from tenantfair.db import sqlstates
+from tenantfair.metrics import by_task
 from tenantfair.metrics.families import DURATION
 from tenantfair.metrics.store import observe
 from tenantfair.runs import Outcome, Released
-from tenantfair.runs.notifying.log_facts import end_facts, end_line, run_facts
+from tenantfair.runs.notifying.log_facts import end_facts, end_line, run_facts, task_and_queue
 from tenantfair.runs.outcomes import outcome_name
 from tenantfair.worker.config import logger
 from tenantfair.worker.context import Context
@@ -326,6 +327,11 @@ class Completer(Service):
         durations = [pending.seconds for pending in batch if pending.seconds]
         metrics.increment("tenantfair_task_seconds_total", sum(durations))
         observe(DURATION, durations)
+        if self.config.settings.metrics_by_task:
+            by_task.count_ends(
+                (task_and_queue(pending.held.lease), outcome, pending.seconds)
+                for pending, outcome in zip(batch, names, strict=True)
+            )
         self.context.activity.count_outcomes(zip((pending.outcome for pending in batch), names, strict=True))
         self._leases.drop(*(pending.held for pending in batch))
         if logger.isEnabledFor(logging.INFO):

@@ -38,10 +38,11 @@ from tenantfair.exceptions import (
 )
 from tenantfair.execution.poisoned import report_poisoned
 from tenantfair.jitter import jittered
+from tenantfair.metrics import by_task
 from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.policy import aside
-from tenantfair.runs.notifying.log_facts import run_facts
+from tenantfair.runs.notifying.log_facts import run_facts, task_and_queue
 from tenantfair.worker import lost_leases
 from tenantfair.worker.config import logger
 from tenantfair.worker.connections.availability import DISPATCHER, read_only_error
@@ -389,7 +390,11 @@ class Dispatcher(Service):
         started = [held.lease for held in taken if held not in unstarted]
         in_time = [lease for lease in started if not lease.is_late]
         # A lease that was taken over after it expired has no due time.
-        observe(WAIT, [lease.waited for lease in in_time if lease.work_class != "expired"])
+        due = [lease for lease in in_time if lease.work_class != "expired"]
+        waits = [lease.waited for lease in due]
+        observe(WAIT, waits)
+        if self.config.settings.metrics_by_task:
+            by_task.count_starts(zip(map(task_and_queue, due), waits, strict=True))
         context.activity.count_starts(in_time, lease_seconds=context.leases.lease_seconds)
         self._threads.count_starts(len(taken), len(started))
         if self._threads.pool.tasks_left == 0:
@@ -399,6 +404,9 @@ class Dispatcher(Service):
     def _launch(self, held: HeldLease) -> bool:
         if self.is_stopping:
             return False
+        if (lease := held.lease).work_class == "expired" and not lease.is_late:
+            message = "Run %s of %s starts again, because its lease expired. It may have run in part or whole"
+            self.log.warning("run_taken_over", message, lease.run_id, lease.task_path, **run_facts(lease))
         try:
             self._executor.launch(held, self._completer)
         except Exception:  # whatever it is, a lease without a thread must not be renewed for ever

@@ -20,6 +20,7 @@ from tenantfair.worker.system.watchdog_process import is_stopped
 
 if TYPE_CHECKING:  # the supervisor runs without Django
     from tenantfair.frameworks import Phase
+    from tenantfair.metrics.by_task import Pair, Row
 
 # Makes a worker print the stacks of its threads and die, even while a task holds the GIL. Windows lacks it.
 DUMP_SIGNAL: Final = getattr(signal, "SIGVTALRM", signal.SIGTERM)
@@ -35,6 +36,8 @@ class Report:
     """What a child tells its supervisor before it claims, twice a second, and as it ends."""
 
     counters: dict[Any, float] = field(default_factory=dict)
+    # What it has counted by task since its last report.
+    task_rows: Sequence[tuple[Pair, Row]] = ()
     worker_id: str = ""
     aliases: tuple[str, ...] = ()
     rows: int = 0
@@ -151,6 +154,10 @@ class Child:
         with suppress(EOFError, OSError):
             while self._connection.poll():
                 self.report, self.reported_at = self._connection.recv(), time.monotonic()
+                if self.report.task_rows:
+                    from tenantfair.metrics import by_task  # noqa: PLC0415 - large, and seldom needed
+
+                    by_task.merge(self.report.task_rows)
         self.tables = self.tables or [*self.report.tables(self.file.fileno()).values()]
         if self.report.wants_successor:
             self.retiring_since = min(self.retiring_since, time.monotonic())

@@ -20,6 +20,7 @@ from multiprocessing.connection import Connection
 from typing import Any, Final
 
 from tenantfair.frameworks import Lifecycle
+from tenantfair.metrics import by_task
 from tenantfair.metrics.store import export
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker
 from tenantfair.worker.config import logger
@@ -32,6 +33,8 @@ from tenantfair.worker.system.spawning import Program
 from tenantfair.worker.task_processes.launcher import Launcher
 
 _SWITCH_SECONDS: Final = 0.001
+# A message over 16 KiB takes two writes. If a task froze the worker between them, the supervisor would hang.
+_ROWS_PER_REPORT: Final = 8
 _REPORT_SECONDS: Final = 0.5
 # About as many objects as a waiting attempt has.
 _OBJECTS_PER_ATTEMPT: Final = 50
@@ -122,7 +125,9 @@ class WorkerProcess:
             with self._sending, suppress(OSError):
                 self._overrides |= overrides
                 report = _report_of(self._worker) if self._worker else Report()
-                self._link.send(replace(report, counters=export(), **self._overrides))
+                report, rows = replace(report, counters=export(), **self._overrides), by_task.take()
+                for first in range(0, len(rows) or 1, _ROWS_PER_REPORT):
+                    self._link.send(replace(report, task_rows=rows[first : first + _ROWS_PER_REPORT]))
 
     def leave(self, code: int, write_error: Callable[[str], object]) -> None:
         """End the process after its worker has returned `code`. Return if it may exit normally."""

@@ -12,7 +12,7 @@ from prometheus_client import start_http_server
 from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
-from tenantfair.metrics.exposition import LocalCollector, registry_of
+from tenantfair.metrics.exposition import WorkerCollector, registry_of
 from tenantfair.metrics.readings import Readings
 from tenantfair.metrics.store import Key
 from tenantfair.worker.system.reserve_board import RESERVE
@@ -61,7 +61,7 @@ class Workers(Collector):
         *,
         has_labels: bool,
     ) -> None:
-        self._totals = LocalCollector(totals)
+        self._totals = WorkerCollector(totals)
         self._sockets = sockets
         self._has_labels = has_labels
         self._readings = Readings(self._ask, "tenantfair-metrics")

@@ -53,6 +53,8 @@ def test_a_run_of_a_killed_worker_is_taken_over_when_its_lease_ends(stage: Stage
     row = stage.run(run_id)
     assert row["result"] == second.worker_pid
     assert len(row["worker_ids"]) == 2
+    warned = [line.split()[1] for line in second.said().splitlines() if "because its lease expired" in line]
+    assert (sorted(warned), row["errors"]) == (sorted([run_id, others[0]]), [])
     assert stage.ledger.most_at_once(gone={first.worker_pid: killed}) == {"acme": 2}
     assert {line["run"] for line in stage.ledger.events("end")} == {run_id, *others}
 

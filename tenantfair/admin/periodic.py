@@ -194,6 +194,9 @@ class PeriodicTaskForm(_PeriodicTaskForm):
                 del by_field["args"]
             for name in [name for name in by_field if name in self.errors and name in self.fields]:
                 del by_field[name]
+            # Django would replace these messages with the field's "Enter a valid JSON."
+            for name in by_field.keys() & self.fields.keys() & set(_PAYLOAD):
+                self.add_error(name, by_field.pop(name))
         super()._update_errors(errors)  # type: ignore[misc]
 
 

@@ -155,7 +155,7 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
             limit, running = limits.get(name, QueueLimit()), figures.groups[name].counts["running"]
             cells.append(_wait_cell(wait, limit, running) if wait else "-")
             if name in late:
-                cells[-1] = format_html("{}<br>{}", cells[-1], _late_badge(late[name]))
+                cells[-1] = with_detail(cells[-1], _lateness(late[name]))
             if capacity is not None:
                 cells += _workers(capacity, name, links)
                 url = self.url("changelist", query=urlencode({"limit": name})) if may_limit else ""
@@ -185,9 +185,11 @@ def _waits_and_workers(access: Access) -> tuple[list[Wait], dict[str, Problem], 
     return waits, late, capacity
 
 
-def _late_badge(problem: Problem) -> str:
-    text = _("late: over %s") % duration(timedelta(seconds=problem.threshold))
-    return badge("late-warning" if problem.is_warning else "late", text)
+def _lateness(problem: Problem) -> str:
+    target = duration(timedelta(seconds=problem.threshold))
+    if problem.is_warning:
+        return _("a tenant is late: over %s") % target
+    return highlight(_("late: over %s") % target)
 
 
 def _wait_cell(wait: Wait, limit: QueueLimit, running: int) -> str:

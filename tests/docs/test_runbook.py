@@ -65,7 +65,7 @@ class Steps:
         lines = [
             line
             for block in blocks(RUNBOOK)
-            if f"{block.text.rstrip()}\n```" in text
+            if f"```sh\n{block.text.rstrip()}\n```" in text
             for line in block.commands
         ]
         self.left = [shlex.split(line.replace("shop.tasks.send", SEND))[2:] for line in lines]

@@ -19,7 +19,7 @@ from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import cause_badge, duration, link, moment, with_detail
 from tenantfair.admin.runs.filters import PERIODS, RunFilters
 from tenantfair.admin.runs.listing import failed_runs
-from tenantfair.core.display import printable
+from tenantfair.core.display import printable, quoted
 from tenantfair.core.values import listed_queues
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT
@@ -43,10 +43,10 @@ def waits(figures: Figures, links: Links) -> Table:
     waiting = [(wait, tenant) for tenant in figures.tenants if (wait := tenant.main_wait)]
     for wait, tenant in sorted(waiting, key=lambda pair: (pair[0].cause != "no_worker", pair[0].since)):
         by_cause[wait.cause].append((wait, tenant))
+    queues = listed_queues() | {wait.queue for wait in figures.waits() if wait.queue}
     rows = [
         {
-            "tenant": links.tenant(tenant.scope_key),
-            "queue": printable(wait.queue or "-"),
+            "tenant": _tenant(wait, links, names_queue=len(queues) > 1),
             "cause": _cause(wait),
             "wait": duration(wait.wait),
             "backlog": _held_back(tenant, links),
@@ -54,8 +54,16 @@ def waits(figures: Figures, links: Links) -> Table:
         for pairs in by_cause.values()
         for wait, tenant in pairs[:MAX_ROWS_PER_CAUSE]
     ]
-    queues = listed_queues() | {wait.queue for wait in figures.waits() if wait.queue}
-    return {"rows": rows, "url": links.tenants_by("oldest_wait"), "has_queues": len(queues) > 1}
+    return {"rows": rows, "url": links.tenants_by("oldest_wait")}
+
+
+def _tenant(wait: Wait, links: Links, *, names_queue: bool) -> str:
+    tenant = links.tenant(wait.scope_key)
+    return (
+        with_detail(tenant, _("in the queue %s") % quoted(wait.queue))
+        if names_queue and wait.queue
+        else tenant
+    )
 
 
 def _cause(wait: Wait) -> SafeString:

@@ -184,8 +184,8 @@ def test_the_banner_the_page_of_queues_and_the_gauge_agree(admin_client):
     assert ("default" in problem.headline, "slow" in warning.headline) == (True, True)
     assert {key for key, value in gauge(prometheus.QUEUE_LATE).items() if value} == set(late().items())
     html = admin_client.get(QUEUES_URL).content.decode()
-    assert 'tenantfair-late">late: over 30 min' in html
-    assert 'tenantfair-late-warning">late: over 5 h' in html
+    assert 'tenantfair-alert">late: over 30 min' in html
+    assert "a tenant is late: over 5 h" in html
     anonymous = str(banner(person("view_dashboard")))
     assert "acme" not in anonymous
     assert "shop.report" not in anonymous
@@ -216,7 +216,7 @@ def test_findings_and_advice_about_workers_name_the_queue(admin_client, kind):
 
     assert "slow" in banner(admin_client, kind)[0].detail
     assert "Queue: 'slow'." in findings.find(monitoring.read(), kinds=[kind])[0].message
-    assert "acme slow workers full" in page_of(admin_client.get(DASHBOARD_URL)).text
+    assert 'acme in the queue "slow" workers full' in page_of(admin_client.get(DASHBOARD_URL)).text
     assert runs.explain_tenant("acme").advice == 'Add workers or threads for the queue "slow".'
 
 

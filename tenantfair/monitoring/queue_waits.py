@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Final
 
 from tenantfair.conf import MAX_CAP, get_settings
@@ -67,7 +67,8 @@ def _without_paused_tasks(waits: list[Wait], policy: DefaultPolicy, using: str) 
         "times": [wait.since for wait in waits],
         "tasks": list(policy.paused_tasks),
     }
-    later = dict(Database(using).rows("waits_beside_paused_tasks", params)) if policy.paused_tasks else {}
+    rows = Database(using).rows("waits_beside_paused_tasks", params) if policy.paused_tasks else []
+    later: dict[int, datetime | None] = dict(rows)
     for ordinal, wait in enumerate(waits, start=1):
         if since := later.get(ordinal, wait.since):
             yield replace(wait, since=since, wait=wait.wait - (since - wait.since))

@@ -46,9 +46,9 @@ def waits(figures: Figures, links: Links) -> Table:
     queues = listed_queues() | {wait.queue for wait in figures.waits() if wait.queue}
     rows = [
         {
-            "tenant": _tenant(wait, links, names_queue=len(queues) > 1),
+            "tenant": links.tenant(tenant.scope_key),
             "cause": _cause(wait),
-            "wait": duration(wait.wait),
+            "wait": _age(wait, names_queue=len(queues) > 1),
             "backlog": _held_back(tenant, links),
         }
         for pairs in by_cause.values()
@@ -57,13 +57,10 @@ def waits(figures: Figures, links: Links) -> Table:
     return {"rows": rows, "url": links.tenants_by("oldest_wait")}
 
 
-def _tenant(wait: Wait, links: Links, *, names_queue: bool) -> str:
-    tenant = links.tenant(wait.scope_key)
-    return (
-        with_detail(tenant, _("in the queue %s") % quoted(wait.queue))
-        if names_queue and wait.queue
-        else tenant
-    )
+def _age(wait: Wait, *, names_queue: bool) -> str:
+    if names_queue and wait.queue:
+        return with_detail(duration(wait.wait), _("in the queue %s") % quoted(wait.queue))
+    return duration(wait.wait)
 
 
 def _cause(wait: Wait) -> SafeString:

@@ -243,10 +243,10 @@ class Figures:
     def queue_waits(self) -> dict[str, list[Wait]]:
         """By queue, the waits that no pause, cap, rate or key explains, the longest first."""
         with index_scans_only(self.using):
-            waits = self.waits() + ([] if self.is_complete else self._probe_queues())
-            return unexplained(waits, self.capacity, self.policy, self.using)
+            tenants = [*self.tenants, *([] if self.is_complete else self._probe_queues())]
+            return unexplained(tenants, self.capacity, self.policy, self.using)
 
-    def _probe_queues(self) -> list[Wait]:
+    def _probe_queues(self) -> list[TenantLoad]:
         """Measure more tenants of each queue. Those of one crowded queue can fill the sample."""
         queues = watched_queues(self.capacity, self.waits())
         sizes = {"tenants": _TENANTS_PER_QUEUE_PROBE, "runs": LIVE_ROWS, "limit": LIVE_TENANTS}
@@ -255,7 +255,7 @@ class Figures:
         keys -= {tenant.scope_key for tenant in self.tenants}
         if self.among is not None:
             keys = set(self.among.using(self.using).filter(pk__in=keys).values_list("pk", flat=True))
-        return [wait for tenant in measure(self._database, keys, self.capacity) for wait in tenant.waits]
+        return measure(self._database, keys, self.capacity)
 
     def rank(self, by: Measure, *, limit: int = 10, cause: Cause | None = None) -> list[TenantLoad]:
         """Return the first tenants by a measure, the highest first, leaving out those where it is zero.

@@ -164,6 +164,11 @@ def measure(database: Database, scope_keys: Iterable[str], capacity: Capacity) -
     return list(map(load, rows))
 
 
+def has_just_finished(tenant: TenantLoad) -> bool:
+    """Return whether a run of the tenant has only just ended."""
+    return tenant.since_finish is not None and tenant.since_finish < _BETWEEN_RUNS
+
+
 def has_just_moved(wait: Wait) -> bool:
     """Return whether a thread is free, and a run of the waiting tenant has only just started or ended."""
     return wait.cause == "awaiting_turn" and wait.stalled_for < min(_BETWEEN_RUNS, wait.wait)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Final
@@ -13,7 +13,7 @@ from tenantfair.core.reasons import LIMIT_CAUSES
 from tenantfair.core.values import listed_queues
 from tenantfair.db import Database
 from tenantfair.models import Partition
-from tenantfair.monitoring.loads import Wait, has_just_moved
+from tenantfair.monitoring.loads import TenantLoad, Wait, has_just_finished, has_just_moved
 from tenantfair.policy import DefaultPolicy, QueueLimit
 from tenantfair.runs.explanation.capacity import Capacity
 
@@ -35,27 +35,35 @@ def watched_queues(capacity: Capacity, waits: Iterable[Wait]) -> list[str]:
 
 
 def unexplained(
-    waits: Iterable[Wait], capacity: Capacity, policy: DefaultPolicy, using: str
+    loads: Sequence[TenantLoad], capacity: Capacity, policy: DefaultPolicy, using: str
 ) -> dict[str, list[Wait]]:
     """Return by queue the waits that only the workers explain, the longest first.
 
     Between two runs, a worker reports a free thread and a capped tenant has a free slot. So an overloaded
     queue and a capped tenant look alike for a moment, and only the size of the caps tells them apart.
     """
-    free = [wait for wait in waits if wait.cause not in LIMIT_CAUSES]
+    free = [wait for load in loads for wait in load.waits if wait.cause not in LIMIT_CAUSES]
     by_queue = defaultdict(list)
     for wait in sorted(_without_paused_tasks(free, policy, using), key=lambda wait: wait.since):
         if wait.queue is not None:
             by_queue[wait.queue].append(wait)
-    moving = {queue: list(filter(has_just_moved, own)) for queue, own in by_queue.items()}
-    if policy.mode == "legacy" or not any(moving.values()):
+    running = {load.scope_key: int(load.running) for load in loads if has_just_finished(load)}
+    keys = {wait.scope_key for wait in free if has_just_moved(wait) or wait.scope_key in running}
+    if policy.mode == "legacy" or not keys:
         return dict(by_queue)
     rows = Partition.objects.using(using).only("max_active", "group_key")
-    tenants = rows.in_bulk({wait.scope_key for own in moving.values() for wait in own})
+    tenants = rows.in_bulk(keys)
     tenants |= rows.in_bulk({row.group_key for row in tenants.values() if row.group_key})
-    for queue, own in moving.items():
-        if own and _caps_set_the_pace(queue, own, tenants, capacity, policy):
-            by_queue[queue] = [wait for wait in by_queue[queue] if not has_just_moved(wait)]
+
+    def was_at_cap(wait: Wait) -> bool:
+        # Beside a flood, no thread need be free between two runs.
+        key = wait.scope_key
+        return key in running and running[key] + 1 >= _cap(key, tenants, policy, wait.queue)
+
+    for queue, own in by_queue.items():
+        for moving in [list(filter(rule, own)) for rule in (has_just_moved, was_at_cap)]:
+            if moving and _caps_set_the_pace(queue, moving, tenants, capacity, policy):
+                own[:] = [wait for wait in own if wait not in moving]
     return {queue: own for queue, own in by_queue.items() if own}
 
 
@@ -78,15 +86,16 @@ def _caps_set_the_pace(
     queue: str, waits: list[Wait], tenants: Mapping[str, Partition], capacity: Capacity, policy: DefaultPolicy
 ) -> bool:
     """Return whether the queue has a thread for each run that the caps of these waits allow."""
-
-    def cap(scope_key: str) -> int:
-        return (scope_key in tenants and tenants[scope_key].max_active) or policy.cap or MAX_CAP
-
     by_group: Counter[str] = Counter()
     for key in {wait.scope_key for wait in waits} & tenants.keys():
-        by_group[tenants[key].group_key or key] += min(cap(key), policy.queue_caps.get(queue, MAX_CAP))
-    allowed = sum(min(runs, cap(group)) for group, runs in by_group.items())
+        by_group[tenants[key].group_key or key] += _cap(key, tenants, policy, queue)
+    allowed = sum(min(runs, _cap(group, tenants, policy)) for group, runs in by_group.items())
     shared_cap = policy.queue_limits.get(queue, QueueLimit()).cap or MAX_CAP
     threads = sum(worker.threads for worker in capacity.serving(queue))
     # A tenant's first run may take a reserved thread.
     return min(allowed, shared_cap) <= min(max(capacity.unreserved(queue), len(by_group)), threads)
+
+
+def _cap(key: str, tenants: Mapping[str, Partition], policy: DefaultPolicy, queue: str | None = None) -> int:
+    own = (key in tenants and tenants[key].max_active) or policy.cap or MAX_CAP
+    return min(own, policy.queue_caps.get(queue or "", MAX_CAP))

@@ -12,6 +12,7 @@ from tests.benchmarks.computing import computing
 from tests.benchmarks.fairness import THREADS
 from tests.benchmarks.figures import figures
 from tests.benchmarks.harness import NotRun
+from tests.benchmarks.monitoring import by_task, lateness
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.rivals import start_redis
 from tests.benchmarks.wide import turns, ways, wide
@@ -393,7 +394,21 @@ def isolation(bench):
 
 _CLAIMS = (capped, cancelled, dormant, steady, backlog, busy, depth, options, priority, clients, snapshot)
 _WRITES = (writes, ends, request, cancel, batch, keys, wide, ways, turns)
-_WORKERS = (worker, computing, reserve, fleet, connections, limits, memory, crash, pool, idle, isolation)
+_WORKERS = (
+    lateness,
+    by_task,
+    worker,
+    computing,
+    reserve,
+    fleet,
+    connections,
+    limits,
+    memory,
+    crash,
+    pool,
+    idle,
+    isolation,
+)
 _LOGS = {
     "light-logs": partial(logs.compare, cases=logs.LIGHT),
     "heavy-logs": partial(logs.compare, cases=logs.HEAVY),

@@ -57,7 +57,8 @@ def with_full_reserve(problem: Problem, figures: Figures) -> Problem:
     wait = problem.wait
     if wait is None or wait.cause != "workers_full" or not get_settings().names_full_reserve:
         return problem
-    if figures.capacity.cause(wait.queue) != "workers_full":
+    # A whole queue that is late needs more threads, and not more reserved ones.
+    if problem.kind == "queue_late" or figures.capacity.cause(wait.queue) != "workers_full":
         return problem
     with translation.override(None):
         return replace(problem, message=f"{problem.message} {RESERVE_ADVICE}")

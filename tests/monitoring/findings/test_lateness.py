@@ -144,6 +144,25 @@ def test_a_late_queue_is_found_between_an_older_and_a_newer_crowd():
     assert late() == {"default": "problem"}
 
 
+@pytest.mark.parametrize(
+    ("tenants", "cap", "finished", "found"),
+    [
+        (BOTH, 1, 0, {}),
+        (BOTH, 2, 0, {"default": "problem"}),
+        (BOTH, 1, HOUR, {"default": "problem"}),
+        (list("abcde"), 1, 0, {"default": "problem"}),
+    ],
+    ids=["between two runs", "below the cap", "not served", "too few threads"],
+)
+def test_beside_a_flood_a_cap_explains_only_the_moment_after_a_run(tenants, cap, finished, found):
+    policy_in_force(max_active=cap)
+    worker()
+    due(tenants)
+    add_runs(tenants, 1, "completed", finished_at=ago(finished))
+
+    assert late() == found
+
+
 def test_a_run_behind_one_of_a_paused_task_has_its_own_wait():
     policy.pause_task("shop.report")
     add_runs("acme", wake_at=ago(9 * HOUR), task_path="shop.report")

@@ -28,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # virtual environment by itself. Set PYTHON to choose another.
 define FIND_PYTHON
 pyenv=$$(pyenv root 2>/dev/null); second=; \
-for v in 3.14 3.13 3.12 3.11 3; do \
+for v in 3.15 3.14 3.13 3.12 3.11 3; do \
   for p in "$$(command -v python$$v)" "$$pyenv"/versions/$$v.*/bin/python$$v; do \
     [ -x "$$p" ] && "$$p" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || continue; \
     "$$p" -c 'import venv, ensurepip' 2>/dev/null && echo "$$p" && exit; \

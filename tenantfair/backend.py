@@ -45,7 +45,7 @@ from tenantfair.compat import (
     copy_task,
     signals,
 )
-from tenantfair.conf import get_settings
+from tenantfair.conf import WITHOUT_TENANT, get_settings
 from tenantfair.core import payloads
 from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_arguments_fit
 from tenantfair.core.values import require_listed_queue, supports_priorities, task_priority
@@ -269,7 +269,7 @@ class TenantFairBackend(BaseTaskBackend):
         if get_settings().has_tenants and not is_tenantless_task():
             raise InvalidTask(
                 f"no tenant for {task.module_path}: name one by .using(tenant=key) or `with tenant(key):`,"
-                " or name a callable in OPTIONS['tenant']"
+                f" or name a callable in OPTIONS['tenant']. {WITHOUT_TENANT}"
             )
         return TENANTLESS
 

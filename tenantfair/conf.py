@@ -41,6 +41,11 @@ SETTING = "TENANTFAIR"
 MOST_PAYLOAD_BYTES = 64 * 1024 * 1024
 # The remedy for whatever the FIFO engine refuses.
 LEAVE_FIFO: Final = f'set {SETTING}["TENANT_MODE"] = "single", whose ENGINE is "tenant_fair"'
+# The remedies for an enqueue that has no tenant to name.
+WITHOUT_TENANT: Final = (
+    "runs.TENANTLESS asks for a run without one, and a project without tenants sets"
+    f' {SETTING}["TENANT_MODE"] = "single"'
+)
 _LONGEST_RETENTION = 36_525 * 86_400
 # The keys whose default is "auto", which is their field's default with one exception each.
 _AUTOMATIC: Final = frozenset({"KEEP_CONNECTIONS", "DRAIN_TIMEOUT", "MAX_PAYLOAD_BYTES"})

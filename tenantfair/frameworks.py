@@ -47,6 +47,10 @@ class Framework:
         """Return the further messages of `check --deploy`."""
         return []
 
+    def missing_names(self) -> list[str]:
+        """Return a sentence for each undocumented name that it needs and its installed library lacks."""
+        return []
+
     def has_time_limit(self) -> bool:
         """Return whether its own settings give all its tasks a time limit."""
         return False

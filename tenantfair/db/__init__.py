@@ -1,4 +1,4 @@
-"""Access to one database. Only this package uses internals of the driver or of Django's connections."""
+"""Access to one database. `internals` lists the undocumented names of the driver and of Django in use."""
 
 from tenantfair.db.database import Database
 

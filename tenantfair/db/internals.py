@@ -47,6 +47,7 @@ def _used() -> Iterator[Use]:
         "collect_sql",
         lambda kind: kind(connections["default"]),
     )
+    yield Use("django.db.models.Field", "get_col")
     yield Use("django.db.models.Model", "_save_table")
     yield Use("django.db.models.QuerySet", "_raw_delete")
     yield Use(

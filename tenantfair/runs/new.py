@@ -14,7 +14,7 @@ from uuid import UUID
 
 from tenantfair import databases, frameworks
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, Task, task_backends
-from tenantfair.conf import Settings
+from tenantfair.conf import WITHOUT_TENANT, Settings
 from tenantfair.core import payloads, values
 from tenantfair.core.task_options import (
     MAX_RETRY_LIMIT,
@@ -295,8 +295,8 @@ class Preparation:
             if is_tenantless_task():
                 return None
             raise InvalidTenant(
-                "a run needs a tenant id: name one by .using(tenant=key), tenant_id= or `with tenant(key):`;"
-                " runs.TENANTLESS asks for a run without one"
+                "a run needs a tenant id: name one by .using(tenant=key), tenant_id= or `with tenant(key):`."
+                f" {WITHOUT_TENANT}"
             )
         if type(wanted) is str and wanted in self._tenants:
             return wanted

@@ -195,6 +195,7 @@ class Worker:
             serving = self.lifecycle.serving(self.config.pool, self.config.concurrency, self.config.queues)
             share = self.config.concurrency / self._whole.concurrency
             with self._requests, pools.fitted_to(self.config.concurrency, share), serving:
+                preflight.check_frameworks(self.config)
                 return self._work()
         finally:
             self._requests.close()

@@ -160,3 +160,17 @@ def test_the_schema_of_django_tenants_is_the_tenant_and_the_task_runs_in_it(tmp_
     *found, chosen = outcomes(tmp_path, settings, f"from {library} as Celery\n{APP}", send, models)
     assert found == [[name, name or "public"] for name in ("acme", "globex", None, "acme", None, "globex")]
     assert chosen[0] == "globex"
+
+
+def test_the_first_example_finds_the_tenant_by_position_and_by_keyword(tmp_path):
+    send = """
+        from shop.celery import send_invoice
+
+        def send():
+            send_invoice.delay("acme", 1)
+            send_invoice.delay(customer="globex", number=2)
+            where.delay("no customer")
+    """
+    celery = snippet("Switch", 1) + "@app.task\ndef where(text): return text\n"
+    found = outcomes(tmp_path, snippet("Switch"), celery, send)
+    assert found == [["acme", "sent 1"], ["globex", "sent 2"], [None, "no customer"]]

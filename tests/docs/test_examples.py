@@ -1,7 +1,7 @@
 """Every example of the documentation is run: Python, SQL and the commands that it shows.
 
-A page's blocks share one namespace and one transaction, which is rolled back; the tutorial is followed by
-`test_tutorial`. Commands of ours that end by themselves are run, others are parsed.
+A page's blocks share one namespace and one transaction, which is rolled back; the tutorial and the switch from
+another queue have their own tests. Commands of ours that end by themselves are run, others are parsed.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from tests.support.tasks import add
 
 pytestmark = pytest.mark.slow
 
-EXAMPLES = [page for page in pages() if page != TUTORIAL and blocks(page)]
+EXAMPLES = [page for page in pages() if page not in (TUTORIAL, DOCS / "another-queue.md") and blocks(page)]
 RUN_HERE = {"tenantfair_caps", "tenantfair_explain", "tenantfair_inspect", "tenantfair_prune"}
 SHOWN_ONLY = {"text", "ini", "yaml"}
 

@@ -270,3 +270,15 @@ def test_a_task_that_stops_playwright_can_start_it_in_each_run(monkeypatch):
     Worker(until_idle=True, concurrency=1).run()
 
     assert [runs.get(each).result for each in ids] == ["chromium"] * 3
+
+
+def test_a_fan_out_beyond_its_quota_sends_each_item_once():
+    policy.configure("acme", max_backlog=5)
+    with files_of("sharing/limits.md", "Limit the backlog"):
+        newsletters = sys.modules["shop.newsletters"]
+        parent = runs.enqueue(newsletters.send_all, args=[list(range(14))], tenant_id="acme")
+        for hours in range(1, 5):
+            drain(now=f"{hours}h")
+
+    assert (runs.get(parent).state, runs.get(parent).failures) == ("completed", 0)
+    assert sorted(run.args[0] for run in Run.objects.exclude(run_id=parent)) == list(range(14))

@@ -26,7 +26,7 @@ PURE = "pure"
 LOWEST_COMPILED = "psycopg[binary]==3.2.1"
 OLDEST = f"3.11-{LOWEST}-15"
 # In 16.4, DISCARD ALL still drops a login's default role.
-COMBINATIONS = ("3.14-6.1-18", "3.14-6.0-17", "3.12-5.2-15", f"3.11-{PURE}-16.4", OLDEST)
+COMBINATIONS = ("3.15-6.1-18", "3.14-6.0-17", "3.12-5.2-15", f"3.11-{PURE}-16.4", OLDEST)
 # What CI runs on the oldest versions: real workers, and the driver.
 SHORT_SLICE = (
     "docs/test_quick_start.py",
@@ -64,6 +64,14 @@ SLICE = (
     "install/projects/test_customer_admins.py",
     "test_middleware.py",
     "worker/system",
+    "execution/leftovers",
+    "execution/test_control.py",
+    "execution/test_frames.py",
+    "execution/test_locks.py",
+    "execution/test_wrapper.py",
+    "telemetry/test_unread.py",
+    "worker/loop",
+    "worker/services/test_timeouts.py",
 )
 PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n2", "--dist=loadfile", "-m", "not variant")
 PRINT_VERSIONS = """

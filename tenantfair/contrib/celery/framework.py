@@ -24,6 +24,7 @@ from tenantfair.contrib.celery import (
     checks,
     chords,  # noqa: F401 - it defines tasks
     ends,
+    internals,
     lifecycle,
     options,
     pruning,
@@ -31,6 +32,7 @@ from tenantfair.contrib.celery import (
 )
 from tenantfair.contrib.celery.messages import PREFIX, Message, latest_message
 from tenantfair.contrib.celery.tasks import adopt_later_tasks, import_tasks, loaded_app, task_named
+from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution import RunContext
 from tenantfair.frameworks import Framework, Phase
@@ -54,6 +56,10 @@ class CeleryFramework(Framework):
     def check_deployment(self) -> list[CheckMessage]:
         """Check that the tasks are sent at all."""
         return list(checks.check_eagerness())
+
+    def missing_names(self) -> list[str]:
+        """Return what Celery and kombu lack."""
+        return describe_missing(internals.used(options.get_app()))
 
     def has_time_limit(self) -> bool:
         """Return whether `task_time_limit` is set."""

@@ -1,4 +1,4 @@
-"""The private attributes of Celery's objects that this package uses. The tracer has a module of its own."""
+"""Lists the private names of Celery and kombu that this package uses, and wraps some of those uses."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tenantfair.db.internals import Use
 
 
 def used(app: Celery) -> Iterator[Use]:
-    """Yield the private names that this package reads or overrides, for the system check."""
+    """Yield the private names that this package reads or overrides, for the check and for workers."""
     yield Use("celery._state", "_get_active_apps _on_app_finalizers")
     yield Use("celery.Celery", "_fixups _pending _tasks", lambda _: app)
     yield Use("celery.app.trace.TraceInfo", "_log_error")
@@ -29,8 +29,11 @@ def used(app: Celery) -> Iterator[Use]:
     )
     yield Use(
         "celery.backends.base.BaseKeyValueStoreBackend",
-        "_delete_group _forget _get_task_meta_for _restore_group _save_group _store_result",
+        "_delete_group _ensure_not_eager _forget _get_result_meta _get_task_meta_for _restore_group"
+        " _save_group _store_result",
     )
+    yield Use("kombu.transport.virtual.Channel", "_inplace_augment_message _lookup")
+    yield Use("kombu.transport.virtual.Transport", "_deliver")
 
 
 def other_apps(app: Celery) -> list[Celery]:

@@ -1,4 +1,7 @@
-"""Wraps the functions of the standard library that start a thread, a job or a process, while a worker runs.
+"""Wraps the functions of the standard library that start a thread, a job or a process.
+
+The wrappers are in place during `watching()`: in workers, and wherever the backend for django-tenants enters
+a schema, as for a cancel in a web process.
 
 The system does not tell which thread has started a process, nor Python which has started a thread. Outside
 an attempt, the wrappers only pass the call on.

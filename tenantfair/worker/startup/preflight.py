@@ -10,6 +10,7 @@ from typing import Final
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
+from tenantfair import frameworks
 from tenantfair.conf import LEAVE_FIFO, doubtful_retention
 from tenantfair.core.values import queue_problem
 from tenantfair.db import Database, internals
@@ -70,6 +71,13 @@ def check_libraries(config: WorkerConfig) -> None:
     """Warn of undocumented names that a library has lost, since a worker runs no system checks."""
     for problem in internals.describe_missing():
         _warn(config, problem)
+
+
+def check_frameworks(config: WorkerConfig) -> None:
+    """Warn of undocumented names that another task framework has lost, once that is loaded."""
+    for framework in frameworks.enabled().values():
+        for problem in framework.missing_names():
+            _warn(config, problem)
 
 
 def check_retention(config: WorkerConfig) -> None:

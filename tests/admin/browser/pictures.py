@@ -19,7 +19,7 @@ FOLDER = ROOT / "docs/pictures"
 PICTURES = [
     ("dashboard", "dashboard/", "light", "#content:has(.tenantfair-at_cap) #tenantfair-failures"),
     ("dashboard-dark", "dashboard/", "dark", "#tenantfair-waits:has(.tenantfair-at_cap)"),
-    ("tenant", "partition/acme/change/", "light", "[data-reason=at_cap] ~ .tenantfair-actions"),
+    ("tenant", "partition/acme/change/", "light", "#content:has([data-reason=at_cap]) .field-max_active"),
     ("failed-runs", "run/?state=failed_or_poisoned", "light", "#result_list tbody tr:nth-child(6)"),
     ("workers", "workerstatus/", "light", ".tenantfair-longest"),
 ]

@@ -8,6 +8,7 @@ from kombu.common import Broadcast
 
 from tenantfair.contrib.celery import checks
 from tenantfair.tenants import tenant
+from tenantfair.worker import Worker
 from tests.contrib.celery.project import note
 
 
@@ -126,9 +127,28 @@ def test_what_task_processes_honour_is_not_reported(conf, settings):
     assert ids() == []
 
 
-def test_a_private_name_that_celery_has_lost_is_reported(monkeypatch):
-    monkeypatch.delattr("celery.result.AsyncResult._maybe_set_cache")
+@pytest.mark.parametrize(
+    "path",
+    [
+        "celery.result.AsyncResult._maybe_set_cache",
+        "celery.backends.base.Backend._ensure_not_eager",
+        "celery.backends.base.Backend._get_result_meta",
+        "kombu.transport.virtual.Channel._inplace_augment_message",
+        "kombu.transport.virtual.Channel._lookup",
+        "kombu.transport.virtual.Transport._deliver",
+    ],
+)
+def test_a_private_name_that_celery_has_lost_is_reported(monkeypatch, path):
+    monkeypatch.delattr(path)
     assert ids() == ["W012"]
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_worker_logs_a_lost_name_and_still_starts(monkeypatch, caplog):
+    monkeypatch.delattr("celery.backends.base.Backend._get_result_meta")
+
+    assert Worker(until_idle=True, listen=False).run() == 0
+    assert "._get_result_meta, which the installed version lacks" in caplog.text
 
 
 def deployment_ids(level=0):

@@ -1,7 +1,7 @@
 """Every example of the documentation is run: Python, SQL and the commands that it shows.
 
-A page's blocks share one namespace and one transaction, which is rolled back; the tutorial and the switch from
-another queue have their own tests. Commands of ours that end by themselves are run, others are parsed.
+A page's blocks share one namespace and one transaction, which is rolled back; the tutorial and the switch
+from another queue have their own tests. Commands of ours that end by themselves are run, others are parsed.
 """
 
 from __future__ import annotations

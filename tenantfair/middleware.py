@@ -89,8 +89,9 @@ class _RequestTenant:
         }
         self._first_session = _session_key(request)
         self._auth_at_logout: Any = None
+        self._first = (*self._credentials(), tenant_id)
         # One tuple, because the threads of a request may ask at the same time.
-        self._last = self._first = (*self._credentials(), tenant_id)
+        self._last: tuple[Any, Any, str | None] = self._first
 
     @contextmanager
     def current(self) -> Iterator[None]:

@@ -49,9 +49,7 @@ groups:
           description: manage.py tenantfair_health --show-tenants names the task and tenant that hold the threads, if any do.
 
       - alert: TenantfairQueueLate
-        expr: >-
-          max by (database, queue) (tenantfair_queue_late{level="problem"}) > 0
-          unless on (database) tenantfair_problem{kind="no_worker"} > 0
+        expr: max by (database, queue) (tenantfair_queue_late{level="problem"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -73,6 +73,9 @@ class _RequestTenant:
     def __init__(self, request: HttpRequest, tenant_of: Callable[[HttpRequest], object]) -> None:
         self._request, self._tenant_of = request, tenant_of
         self._outer: str | None = chosen_tenant()
+        # Read here, because an event loop has other connections than its synchronous code.
+        self._held_by_test = commit_callbacks.held_by_test()
+        tenant_id = _valid(tenant_of(request)) or self._outer
         twin = _current.get(None)
         if (
             twin
@@ -81,9 +84,6 @@ class _RequestTenant:
             and twin._last[2] == self._outer
         ):
             self._outer = twin._outer  # the middleware is listed twice, and its own answer is no fallback
-        # Read here, because an event loop has other connections than its synchronous code.
-        self._held_by_test = commit_callbacks.held_by_test()
-        tenant_id = _valid(tenant_of(request)) or self._outer
         self._first_attributes = {
             name: getattr(request, name) for name in ("user", "auth") if hasattr(request, name)
         }

@@ -47,8 +47,8 @@ def unexplained(
     for wait in sorted(_without_paused_tasks(free, policy, using), key=lambda wait: wait.since):
         if wait.queue is not None:
             by_queue[wait.queue].append(wait)
-    running = {load.scope_key: int(load.running) for load in loads if has_just_finished(load)}
-    keys = {wait.scope_key for wait in free if has_just_moved(wait) or wait.scope_key in running}
+    finishing = {load.scope_key: load for load in loads if has_just_finished(load)}
+    keys = {wait.scope_key for wait in free if has_just_moved(wait) or wait.scope_key in finishing}
     if policy.mode == "legacy" or not keys:
         return dict(by_queue)
     rows = Partition.objects.using(using).only("max_active", "group_key")
@@ -57,8 +57,11 @@ def unexplained(
 
     def was_at_cap(wait: Wait) -> bool:
         # Beside a flood, no thread need be free between two runs.
-        key = wait.scope_key
-        return key in running and running[key] + 1 >= _cap(key, tenants, policy, wait.queue)
+        if (load := finishing.get(wait.scope_key)) is None:
+            return False
+        # Its running runs are not counted by queue.
+        queue = wait.queue if all(each.queue == wait.queue for each in load.waits) else None
+        return int(load.running) + 1 >= _cap(wait.scope_key, tenants, policy, queue)
 
     for queue, own in by_queue.items():
         for moving in [list(filter(rule, own)) for rule in (has_just_moved, was_at_cap)]:

@@ -99,7 +99,7 @@ MANUAL = sorted(DOCS.rglob("*.md"))
 @pytest.mark.parametrize("page", MANUAL, ids=lambda page: str(page.relative_to(DOCS)))
 def test_a_page_neither_links_to_internals_nor_overwrites_the_readers_settings(page: Path) -> None:
     assert not any("internals/" in target for target in links(page))
-    if page.name not in {"tutorial.md", "celery.md"}:  # these begin without the setting
+    if page.name not in {"tutorial.md", "celery.md", "another-queue.md"}:  # these begin without the setting
         assert not any("TENANTFAIR = " in block.text for block in blocks(page))
 
 

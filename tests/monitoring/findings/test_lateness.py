@@ -163,6 +163,17 @@ def test_beside_a_flood_a_cap_explains_only_the_moment_after_a_run(tenants, cap,
     assert late() == found
 
 
+def test_runs_in_another_queue_do_not_fill_this_queues_cap():
+    policy_in_force(max_active=100, queue_caps={"default": 2})
+    worker()
+    running(BOTH, queue_name="slow")
+    due(BOTH, queue="slow")
+    add_runs(BOTH, 1, "completed", finished_at=ago(0), queue_name="slow")
+    due(BOTH)
+
+    assert late() == {"default": "problem"}
+
+
 def test_a_run_behind_one_of_a_paused_task_has_its_own_wait():
     policy.pause_task("shop.report")
     add_runs("acme", wake_at=ago(9 * HOUR), task_path="shop.report")

@@ -291,3 +291,10 @@ def test_a_middleware_that_is_listed_twice_refuses_too(get, refusal, settings):
     settings.MIDDLEWARE = [*settings.MIDDLEWARE, settings.MIDDLEWARE[-1]]
     with pytest.raises(refusal):
         get("/rest", "owner")
+
+
+def test_a_second_listing_without_an_answer_keeps_that_of_the_first(get, settings, monkeypatch):
+    settings.MIDDLEWARE = [*settings.MIDDLEWARE, settings.MIDDLEWARE[-1]]
+    monkeypatch.setitem(globals(), "account_of", Mock(side_effect=["globex", None]))
+
+    assert get("/plain").json() == {"tenant": "globex"}

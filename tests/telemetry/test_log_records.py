@@ -64,6 +64,11 @@ def backoff_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     attempt_failed(monkeypatch)
 
 
+def run_taken_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    run_in("claimed", tenant_id=TENANT, task_path="tests.support.tasks.add", args=[1])
+    run_until_idle()
+
+
 def run_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
     execute(claimed_lease(tenant_id=TENANT, task_path="tests.support.tasks.nobody_has_it"))
 
@@ -185,6 +190,7 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
         backoff_failed,
         run_failed,
         run_abandoned,
+        run_taken_over,
         run_unaccounted,
         receiver_left,
         outcome_refused,

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Final, Literal
+from typing import Literal
 from uuid import UUID
 
 from django.utils import timezone
@@ -19,9 +19,6 @@ from tenantfair.core.display import printable, quoted
 from tenantfair.core.reasons import BATCH_ENDS, LOCK_ADVICE, READ_ONLY_ADVICE, RESERVE_ADVICE, WORDING, Reason
 from tenantfair.runs.attempts.isolating import IsolationReason
 from tenantfair.runs.successors.serial_keys import BEHIND_LIMIT
-
-# Those of Django and Celery. Work in any other queue has been given its own.
-_DEFAULT_QUEUES: Final = ("default", "celery")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -186,7 +183,8 @@ class Explanation:
 
 def _usual_advice(why: Explanation) -> str:
     advice = str(WORDING[why.reason].advice.get(why.limited_by, "")).replace("%s", _queue(why))
-    if why.reason == "workers_full" and why.queue in _DEFAULT_QUEUES:
+    # Another framework's default queue has its name. Work in any other queue has been given its own.
+    if why.reason == "workers_full" and why.queue in ("default", *get_settings().frameworks):
         return " ".join([advice, _("If it has slow work, give that a separate queue with its own worker.")])
     return advice
 

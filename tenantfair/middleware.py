@@ -145,7 +145,7 @@ class _RequestTenant:
                     found = self._tenant_of(request)
         except SynchronousOnlyOperation:
             raise
-        except Exception as error:
+        except Exception as error:  # the project's function may refuse with any error
             # Neither answer is kept, because the next call may succeed.
             if self._keeps_first_answer(user, auth):
                 return self._first[2]

@@ -247,7 +247,7 @@ class Figures:
             return unexplained(tenants, self.capacity, self.policy, self.using)
 
     def _probe_queues(self) -> list[TenantLoad]:
-        """Measure more tenants of each queue. Those of one crowded queue can fill the sample."""
+        """Measure more tenants of each queue, because one queue's tenants can fill the whole sample."""
         queues = watched_queues(self.capacity, self.waits())
         sizes = {"tenants": _TENANTS_PER_QUEUE_PROBE, "runs": LIVE_ROWS, "limit": LIVE_TENANTS}
         params = {"queues": queues, "targets": list(map(targets().get, queues)), **sizes}

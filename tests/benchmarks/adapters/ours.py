@@ -461,7 +461,7 @@ def enqueue_at(jobs):
     """Enqueue each (time, tenant, seconds) at its time, for a task that logs its start and sleeps."""
     left = deque(jobs)
     while left:
-        time.sleep(max(left[0][0] - time.time(), 0))
+        time.sleep(max(left[0][0] - time.time(), 0))  # until the log's next arrival
         due = []
         while left and left[0][0] <= time.time():
             at, tenant, seconds = left.popleft()

@@ -77,7 +77,7 @@ assert run_url(held.pk) in page_of(client.get(f"/admin/tenantfair/workerstatus/{
 from tests.admin.test_periodic import ALL, TYPED, url
 
 client = person(*ALL, name="planner")
-assert "Enter either a cron" in page_of(client.post(url("add"), TYPED | {"cron": "x"})).text
+assert "bad hour" in page_of(client.post(url("add"), TYPED | {"cron": "0 24 * * *"})).text
 edited = client.post(url("add"), TYPED | {"_continue": "1"}, follow=True)
 assert page_of(edited).fields["cron"] == ["0 6 * * *"]
 assert "daily" in page_of(client.get(url("changelist"))).text

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import re
+import threading
 from collections.abc import Iterator
 from hashlib import sha256
 from pathlib import Path
@@ -16,6 +17,7 @@ from tests.support.claims import ClaimDomain, open_claim_domain
 from tests.support.db.emptying import deleting_instead_of_flushing
 from tests.support.db.many_databases import east  # noqa: F401 - a fixture
 from tests.support.db.templates import drop_databases
+from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.ends import TOLD
 
 pytest.register_assert_rewrite("tests.support.randomized.model_check")
@@ -110,6 +112,17 @@ def _patient_wakeups() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(wakeups, "_PATIENCE_SECONDS", 10)
         yield
+
+
+@pytest.fixture(autouse=True)
+def _no_worker_left_running() -> Iterator[None]:
+    """Fail the test that leaves a worker's threads, whose sessions keep the database from being dropped."""
+    earlier = set(threading.enumerate())
+    yield
+    for thread in set(threading.enumerate()) - earlier:
+        if thread.name == "tenantfair-heartbeat":
+            thread.join(LONGEST_WAIT_SECONDS)
+            assert not thread.is_alive(), "the test has left a worker's threads running"
 
 
 @pytest.fixture

@@ -54,7 +54,17 @@ def running(worker: Worker) -> Iterator[Future[int]]:
         worker.stop()
         if not (has_drained := worker.finished.wait(LONGEST_WAIT_SECONDS)):
             worker.stop()  # by force, or it would claim the runs of later tests
+            worker.finished.wait(LONGEST_WAIT_SECONDS)
+        _end_services(worker)
         assert has_drained
+
+
+def _end_services(worker: Worker) -> None:
+    """Stop the threads that a worker leaves to the end of its process when it has not drained."""
+    services = [service for runtime in worker._runtimes for service in runtime._services]
+    if not all(service.is_stopping for service in services):
+        worker._close(0)  # without waiting for tasks and receivers, which the test may still hold up
+        assert all(service.join(LONGEST_WAIT_SECONDS) for service in services)
 
 
 def run_until_idle(**options: Any) -> int:

@@ -236,7 +236,7 @@ def test_outcomes_that_cannot_be_stored_take_no_thread_from_the_other_database(
             assert code.result(LONGEST_WAIT_SECONDS) == EXIT_UNDRAINED
         finally:
             away.set()
-    assert (mine._wait_until_drained(LONGEST_WAIT_SECONDS), completed("default")) == (True, 10)
+        assert (mine._wait_until_drained(LONGEST_WAIT_SECONDS), completed("default")) == (True, 10)
     assert mine._close(LONGEST_WAIT_SECONDS)
 
 

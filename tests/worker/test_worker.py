@@ -20,7 +20,7 @@ from tenantfair import metrics, runs
 from tenantfair.claim.records import Call, ClaimBatch
 from tenantfair.exceptions import ConfigurationError, SchemaMismatch
 from tenantfair.models import Run
-from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker, default_worker_id
+from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker, default_worker_id
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher, _Pause
@@ -393,6 +393,20 @@ def test_a_drained_worker_does_not_wait_for_what_has_nothing_to_lose(
         assert Worker(interval=0.05, until_idle=True, concurrency=1).run() == EXIT_DRAINED
     finally:
         test_ends.set()
+
+
+def test_an_idle_worker_whose_claim_outlasts_the_drain_timeout_has_not_drained(monkeypatch):
+    worker, is_claiming = Worker(drain_timeout=0), threading.Event()
+
+    def claim_until_the_end(self):
+        is_claiming.set()
+        worker.finished.wait(LONGEST_WAIT_SECONDS)
+
+    monkeypatch.setattr(Dispatcher, "_step", claim_until_the_end)
+    with running(worker) as code:
+        assert is_claiming.wait(LONGEST_WAIT_SECONDS)
+
+    assert code.result(LONGEST_WAIT_SECONDS) == EXIT_UNDRAINED
 
 
 def test_tasks_know_of_the_drain_before_the_log_does(

@@ -31,7 +31,7 @@ SERVER_OPTIONS = {
 }
 README_SETTINGS = {"DEFAULTS": "0.8"}
 # Those in the README of the last release.
-RELEASED_SETTINGS = {"DEFAULTS": "0.6"}
+RELEASED_SETTINGS = {"DEFAULTS": "0.8"}
 
 
 class NotRun(Exception):

@@ -16,6 +16,7 @@ COMMITS = {
     "0.5.0": "4f43feaf",
     "0.6.0": "4421166e",
     "0.7.0": "df9b330e",
+    "0.8.0": "b45fb152",
 }
 LAST_MIGRATIONS = {
     "0.1.0": "0002",
@@ -25,6 +26,7 @@ LAST_MIGRATIONS = {
     "0.5.0": "0018",
     "0.6.0": "0021",
     "0.7.0": "0024",
+    "0.8.0": "0024",
 }
 # The project of each in tests/install/released.
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}

@@ -68,7 +68,7 @@ else:
 # All that tenantfair needs: its backend, and DEFAULTS. The rest is optional.
 TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend", "QUEUES": ["default", "slow"]}}
 TENANTFAIR = {
-    "DEFAULTS": "0.8",
+    "DEFAULTS": "0.9",
     # The demo varies these two.
     "DEFAULT_MAX_ACTIVE_RUNS": env.int("MAX_ACTIVE_RUNS", default=16),
     "SHARE": env("SHARE", default="slots"),

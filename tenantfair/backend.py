@@ -23,7 +23,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, fields
 from datetime import datetime, timedelta
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, cast
 
 from django.apps import apps
 from django.conf import settings as django_settings
@@ -47,7 +47,7 @@ from tenantfair.compat import (
 )
 from tenantfair.conf import WITHOUT_TENANT, get_settings
 from tenantfair.core import payloads
-from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_arguments_fit
+from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_arguments_fit, takes_keyword
 from tenantfair.core.values import require_listed_queue, supports_priorities, task_priority
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
@@ -63,6 +63,7 @@ from tenantfair.tenants import (
     is_tenantless_task,
     run_tenant,
     tenant_text,
+    unless_refused,
 )
 
 __all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant", "task_options"]
@@ -72,6 +73,8 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+_TAKEN_BY_USING: Final = ("tenant", "tenant_id", "priority", "queue_name", "run_after", "backend")
 
 # The django-tenants tenant that the connection had when the running task started.
 _schema_at_start: ContextVar[object] = ContextVar("tenantfair_schema_at_start", default=None)
@@ -160,7 +163,7 @@ class TenantFairBackend(BaseTaskBackend):
 
         self.validate_task(task)
         result = self._queued(task, list(args), dict(kwargs))
-        require_arguments_fit(task.func, task.takes_context + len(result.args), tuple(result.kwargs))
+        _require_fit(task, len(result.args), tuple(result.kwargs))
         try:
             tenant = self._tenant_of(task)
             run_id, enqueued_at, is_new = self._create(
@@ -247,7 +250,9 @@ class TenantFairBackend(BaseTaskBackend):
         from tenantfair.runs.new import RunDefaults
 
         return RunDefaults(
-            database=self._checked.database, retry_limit=self._checked.retry_limit, tenant=self.default_tenant
+            database=self._checked.database,
+            retry_limit=self._checked.retry_limit,
+            tenant=self._unnamed_tenant,
         )
 
     @cached_property
@@ -259,11 +264,15 @@ class TenantFairBackend(BaseTaskBackend):
 
         return create(new, using=self._checked.database)
 
+    def _unnamed_tenant(self) -> TenantKey | Tenantless | None:
+        # Around `default_tenant()`, because subclasses override that.
+        return unless_refused(self.default_tenant())
+
     def _tenant_of(self, task: AnyTask) -> TenantKey | Tenantless:
         """Return the tenant of a new run. Raises `InvalidTask` if one is required and there is none."""
         tenant = getattr(task, "tenant", None)
         if tenant is None:
-            tenant = self.default_tenant()
+            tenant = self._unnamed_tenant()
         if tenant is not None and tenant != "":
             return tenant
         if get_settings().has_tenants and not is_tenantless_task():
@@ -319,3 +328,14 @@ class TenantFairBackend(BaseTaskBackend):
         except ValueError as error:
             # For example, bytes that are not UTF-8.
             raise InvalidPayload(f"the arguments are not JSON: {error}") from error
+
+
+def _require_fit(task: AnyTask, positional: int, names: tuple[str, ...]) -> None:
+    """Raise `TypeError` unless the arguments fit the task. It names a keyword that `using()` would take."""
+    try:
+        require_arguments_fit(task.func, task.takes_context + positional, names)
+    except TypeError as error:
+        for name in names:
+            if name in _TAKEN_BY_USING and not takes_keyword(task.func, name):
+                raise TypeError(f"{error}. Write {task.name}.using({name}=...).enqueue(...)") from None
+        raise

@@ -78,6 +78,7 @@ class Settings:
     event_loop_connections: int | None = None
     event_loop_sync_connections: int | None = None
     threads_inherit_schema: bool = False
+    wait_for_schema: bool = False
     keep_progress: bool = False
     early_retry_loop: bool = False
     yield_needs_new_state: bool = False
@@ -129,9 +130,14 @@ class Settings:
         return self.tenant_mode == "required"
 
     @property
+    def gets_newer_advice(self) -> bool:
+        """Whether DEFAULTS is "0.8" or later. Checks and explanations say more under those tables."""
+        return self.defaults not in (None, "0.6")
+
+    @property
     def names_full_reserve(self) -> bool:
         """Whether health and explanations say that the reserve is full. Older settings keep their texts."""
-        is_chosen = self.defaults == "0.8" or self.reserve == "small"
+        is_chosen = self.gets_newer_advice or self.reserve == "small"
         return is_chosen and self.has_tenants and self.share == "slots"
 
     @property
@@ -186,7 +192,7 @@ def require_default_cap(settings: Settings) -> int:
     if settings.default_max_active_runs is None:
         raise ConfigurationError(
             f"no default cap is configured. Add to settings: {SETTING} ="
-            ' {"DEFAULTS": "0.8"}, or set DEFAULT_MAX_ACTIVE_RUNS.'
+            ' {"DEFAULTS": "0.9"}, or set DEFAULT_MAX_ACTIVE_RUNS.'
             ' A project without tenants also needs "TENANT_MODE": "single"'
         )
     return settings.default_max_active_runs
@@ -563,6 +569,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "EVENT_LOOP_CONNECTIONS": partial(_integer, 1, 10_000),
     "EVENT_LOOP_SYNC_CONNECTIONS": partial(_integer, 1, 10_000),
     "THREADS_INHERIT_SCHEMA": _boolean,
+    "WAIT_FOR_SCHEMA": _boolean,
     "KEEP_PROGRESS": _boolean,
     "EARLY_RETRY_LOOP": _boolean,
     "YIELD_NEEDS_NEW_STATE": _boolean,

@@ -21,9 +21,11 @@ _OF_0_6: Final[Mapping[str, object]] = {
     "EARLY_RETRY_LOOP": True,
     "YIELD_NEEDS_NEW_STATE": True,
 }
+_OF_0_8: Final[Mapping[str, object]] = {**_OF_0_6, "RESERVE": "small"}
 BY_VERSION: Final[Mapping[str, Mapping[str, object]]] = {
     "0.6": _OF_0_6,
-    "0.8": {**_OF_0_6, "RESERVE": "small"},
+    "0.8": _OF_0_8,
+    "0.9": {**_OF_0_8, "WAIT_FOR_SCHEMA": True},
 }
 
 # A project without tenants does not get these. The cap would limit all its runs, and FIFO refuses a share.

@@ -24,6 +24,7 @@ TenantFairError
 ├── TaskTimeout (TimeoutError)  an attempt exceeded its time limit
 ├── ProcessDied                 stored, never raised: the process of an isolated run ended without an outcome
 ├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
+├── SchemaNotReady              a run is postponed, because its django-tenants schema lacks its tables
 ├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
 ├── WaitRefused                 a wait in a task, or in a transaction that could hide the end or hold it up
 ├── WaitTimeout (TimeoutError)  a run or a batch has not ended within a wait's timeout
@@ -78,6 +79,7 @@ __all__ = [
     "RunPoisoned",
     "RunSuperseded",
     "SchemaMismatch",
+    "SchemaNotReady",
     "StaleClaim",
     "StaleVersion",
     "TaskTimeout",
@@ -298,6 +300,10 @@ class WaitTimeout(TenantFairError, TimeoutError):
 
     def __reduce__(self) -> tuple[type[WaitTimeout], tuple[UUID, str]]:
         return type(self), (self.run_id, self.state)
+
+
+class SchemaNotReady(TenantFairError):
+    """The run's django-tenants schema is missing or lacks tables. The run waits, and has not failed."""
 
 
 class RunExpired(TenantFairError):

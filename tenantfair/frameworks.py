@@ -62,6 +62,10 @@ class Framework:
     def preload(self) -> None:
         """Import the tasks, in a process that will execute them or fork to do so."""
 
+    def declared_queues(self) -> set[str]:
+        """Return the queues that the project has declared for its tasks. It is called after `preload()`."""
+        return set()
+
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Return the context manager that a worker enters before its first claim and leaves at its end."""
         return nullcontext()

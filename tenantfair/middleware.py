@@ -20,7 +20,7 @@ from tenantfair import commit_callbacks
 from tenantfair.conf import SETTING, get_settings
 from tenantfair.exceptions import ConfigurationError, InvalidTenant
 from tenantfair.execution.sessions.other_connections import on_other_connections
-from tenantfair.tenants import chosen_tenant, tenant_from, tenant_text, validate_tenant
+from tenantfair.tenants import RequestSource, chosen_tenant, tenant_from, tenant_text, validate_tenant
 
 __all__ = ["TenantMiddleware"]
 
@@ -67,7 +67,7 @@ class TenantMiddleware:
             return await cast("Awaitable[HttpResponseBase]", self.get_response(request))
 
 
-class _RequestTenant:
+class _RequestTenant(RequestSource):
     """Returns the tenant of the user or credential that a request has at the time of the call."""
 
     def __init__(self, request: HttpRequest, tenant_of: Callable[[HttpRequest], object]) -> None:
@@ -103,6 +103,10 @@ class _RequestTenant:
         finally:
             _current.reset(token)
 
+    @property
+    def is_staff(self) -> bool:
+        return any(getattr(each, "is_staff", False) for each in self._credentials())
+
     def note_logout(self) -> None:
         """Ask about a user who is signing out. Afterwards the function would see an anonymous visitor."""
         _, auth = self._credentials()
@@ -115,7 +119,7 @@ class _RequestTenant:
     def _after_request(self) -> AbstractContextManager[None]:
         # If the request has no tenant, that of the test applies.
         of_test = chosen_tenant()
-        return tenant_from(lambda: self() or of_test)
+        return tenant_from(self if of_test is None else lambda: self() or of_test)
 
     def __call__(self) -> str | None:
         (user, auth), (last_user, last_auth, tenant_id) = self._credentials(), self._last
@@ -143,12 +147,15 @@ class _RequestTenant:
             if is_signed_in or not (auth is None or auth is self._auth_at_logout):
                 with tenant_from(self._outer):  # for a function that reads the current tenant
                     found = self._tenant_of(request)
+                self.refusal = None
         except SynchronousOnlyOperation:
             raise
         except Exception as error:  # the project's function may refuse with any error
             # Neither answer is kept, because the next call may succeed.
             if self._keeps_first_answer(user, auth):
+                self.refusal = None
                 return self._first[2]
+            self.refusal = error
             self._last = object(), auth, None  # so that signing out brings no earlier answer back
             if self._must_raise(error, user, auth):
                 raise

@@ -8,8 +8,9 @@ An integer or a UUID stands for its usual text. `None` is the tenantless scope, 
 from __future__ import annotations
 
 import unicodedata
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from enum import Enum
 from functools import partial
@@ -59,6 +60,22 @@ _SPACE_CHARACTERS: Final = "".join(
 
 _current: ContextVar[str | Callable[[], str | None] | None] = ContextVar("tenantfair_tenant", default=None)
 _of_run: ContextVar[str | None] = ContextVar("tenantfair_run_tenant", default=None)
+
+
+class RequestSource(ABC):
+    """A source for `tenant_from()` that answers for the user of a request."""
+
+    # What the project's function has raised for that user, unless it has answered since.
+    refusal: Exception | None = None
+
+    @abstractmethod
+    def __call__(self) -> str | None:
+        """Return the request's tenant."""
+
+    @property
+    @abstractmethod
+    def is_staff(self) -> bool:
+        """Whether the user is a member of the staff."""
 
 
 def validate_tenant(tenant_id: object) -> str:
@@ -147,6 +164,25 @@ def chosen_tenant() -> str | None:
     """Return the tenant made current by `tenant()`, leaving aside that of the running task."""
     source = _current.get()
     return source() if callable(source) else source
+
+
+def unless_refused(tenant_id: TenantKey | Tenantless | None) -> TenantKey | Tenantless | None:
+    """Return a tenant that the caller has not named, or raise the error that refused the request's user."""
+    source = _current.get()
+    refusal = source.refusal if isinstance(source, RequestSource) else None
+    if refusal is not None and tenant_id not in (None, "", TENANTLESS):
+        raise refusal
+    return tenant_id
+
+
+def is_request_without_tenant() -> bool:
+    """Return whether the caller serves a request that has no tenant, and whose user is not staff."""
+    source = _current.get()
+    if not isinstance(source, RequestSource) or source.is_staff:
+        return False
+    with suppress(Exception):  # a user whom the project's function refuses has none
+        return current_tenant() is None
+    return True
 
 
 def run_scope() -> str | None:

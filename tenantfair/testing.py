@@ -14,7 +14,6 @@ import logging
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from datetime import datetime, timedelta
-from itertools import chain
 from typing import Any, get_args
 
 from django.db.models import F, QuerySet
@@ -29,7 +28,7 @@ from tenantfair.core.task_options import signature_of
 from tenantfair.db import Database, scopes
 from tenantfair.db.transactions import kept_usable
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.execution import LeaseMonitor, RunContext, execute, from_lease, in_memory
+from tenantfair.execution import LeaseMonitor, RunContext, ctrl_c, execute, from_lease, in_memory
 from tenantfair.execution.ended import Ended, EndState, stored_end
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.poisoned import report_poisoned
@@ -38,7 +37,7 @@ from tenantfair.models import Run
 from tenantfair.moving import forwarding
 from tenantfair.policy import aside, pause_ends
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs import Abandoned, Failed, Outcome, Retry, RunView, Snoozed, Waiting
+from tenantfair.runs import Abandoned, Failed, Outcome, Released, Retry, RunView, Snoozed, Waiting
 from tenantfair.runs.new import Columns, run_defaults
 from tenantfair.runs.outcomes import longest_retry_backoff, outcome_name
 from tenantfair.runs.reading import views
@@ -70,7 +69,8 @@ def drain(
     the longest back-off here, so that no test depends on chance. More than `limit` attempts raise
     `RuntimeError`, because a run probably repeats for ever. Inside `TestCase`, a statement that fails rolls
     back the writes of its attempt, so that the test can go on. Arguments that do not fit fail a run at once.
-    The last outcome of a run that has failed permanently is an instance of `Failed`.
+    The last outcome of a run that has failed permanently is an instance of `Failed`. Ctrl-C fails the attempt
+    that it interrupts, and then raises `KeyboardInterrupt`.
 
     `now`, a datetime or a timedelta from the present, lets time pass up to that moment: a run counts as
     started when it was due, and its retry or snooze is run too if that is due by `now`. Tasks still see the
@@ -97,14 +97,18 @@ def drain(
     while pending:
         alias, has_run = pending.pop(0), False
         database = Database(alias)
-        for lease in chain.from_iterable(_batches(database, names, until)):
+        for lease, later in _each_with_later(_batches(database, names, until)):
             is_listed = lease.task_path not in _provisional_tasks()
             if is_listed and len(outcomes) == limit:
                 raise RuntimeError(
                     f"drain() has run {limit} attempts and is not done; {lease.task_path} is due again"
                 )
-            outcome, has_run = _run(lease, database), True
+            with ctrl_c.noted() as pressed:
+                outcome, has_run = _run(lease, database), True
             runs.finish([_backed_off(outcome)], using=alias)
+            if pressed.is_set():
+                runs.finish([Released(each, started=False) for each in later], using=alias)
+                raise KeyboardInterrupt
             if until is not None:
                 _count_delay_from_due_time(outcome, database)
             if is_listed:
@@ -300,6 +304,13 @@ def _backed_off(outcome: Outcome) -> Outcome:
     if isinstance(outcome, Retry) and outcome.delay is None:
         return replace(outcome, delay=longest_retry_backoff(outcome.lease.failures))
     return outcome
+
+
+def _each_with_later(batches: Iterable[Sequence[Lease]]) -> Iterator[tuple[Lease, Sequence[Lease]]]:
+    """Yield each lease, and those after it that are already claimed."""
+    for leases in batches:
+        for count, lease in enumerate(leases, start=1):
+            yield lease, leases[count:]
 
 
 def _batches(

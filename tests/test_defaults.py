@@ -16,9 +16,8 @@ from tests.test_conf import reading
 
 @pytest.mark.parametrize("version", defaults.BY_VERSION)
 def test_it_equals_the_keys_that_the_reference_shows(version):
-    rows = [
-        row for each in ("0.6", version) for row in table(DOCS / "reference/settings.md", f"Version {each}")
-    ]
+    so_far = [each for each in defaults.BY_VERSION if each <= version]
+    rows = [row for each in so_far for row in table(DOCS / "reference/settings.md", f"Version {each}")]
     shown = {row[0].strip("`"): literal_eval(row[1].strip("`")) for row in rows}
 
     assert shown == defaults.BY_VERSION[version]
@@ -61,7 +60,7 @@ def test_an_unknown_version_fails_the_system_check(settings, version):
 )
 @pytest.mark.django_db(transaction=True)
 def test_a_worker_completes_a_run(settings, keys):
-    settings.TENANTFAIR = {"DEFAULTS": "0.8", **keys}
+    settings.TENANTFAIR = {"DEFAULTS": "0.9", **keys}
     echo.using(tenant=None if "TENANT_MODE" in keys else "acme").enqueue()
 
     assert Worker(until_idle=True).run() == 0

@@ -1,10 +1,11 @@
 """A view enqueues for the user whom it sees, also if it authenticates that user itself."""
 
 from contextlib import suppress
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 from django.contrib.auth import alogin, alogout, login, logout
 from django.contrib.auth.models import AnonymousUser, User
 from django.core.exceptions import PermissionDenied
@@ -18,10 +19,13 @@ from rest_framework.authentication import SessionAuthentication, TokenAuthentica
 from rest_framework.decorators import api_view, authentication_classes
 from rest_framework.exceptions import AuthenticationFailed
 
-from tenantfair import InvalidTask
+from tenantfair import InvalidTask, frameworks, runs
+from tenantfair.exceptions import InvalidTenant
 from tenantfair.middleware import TenantMiddleware
 from tenantfair.models import Run
 from tenantfair.tenants import current_tenant, tenant
+from tests.contrib.celery.project import note
+from tests.support.factories import run_in, snapshot
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -298,3 +302,124 @@ def test_a_second_listing_without_an_answer_keeps_that_of_the_first(get, setting
     monkeypatch.setitem(globals(), "account_of", Mock(side_effect=["globex", None]))
 
     assert get("/plain").json() == {"tenant": "globex"}
+
+
+def globex(*_):
+    return "globex"
+
+
+@pytest.fixture(params=["backend", "runs", "Celery's sender", "Celery's TENANT"])
+def other_source(request, settings, monkeypatch):
+    """Let the views enqueue where another source names globex. A visitor has no tenant."""
+    celery = {"APP": "tests.contrib.celery.project.app"}
+    if request.param == "Celery's TENANT":
+        celery["TENANT"] = f"{__name__}.globex"
+    else:
+        settings.TASKS = {"default": settings.TASKS["default"] | {"OPTIONS": {"tenant": globex}}}
+    settings.TENANTFAIR = settings.TENANTFAIR | {"CELERY": celery}
+    frameworks.enabled()["celery"].ready()
+    if request.param != "backend":
+        send = partial(runs.enqueue, echo) if request.param == "runs" else note.delay
+        stand_in = Mock(enqueue=send, aenqueue=sync_to_async(send), using=echo.using)
+        monkeypatch.setitem(globals(), "echo", stand_in)
+
+
+def checking(error):
+    """Return a function that has no answer for visitors and for globex's members, and refuses all others."""
+
+    def check(request):
+        auth = getattr(request, "auth", None)
+        is_known = "_auth_user_id" in request.session or auth is not None
+        if is_known and (isinstance(auth, dict) or getattr(request.user, "last_name", "") != "globex"):
+            raise error
+
+    return check
+
+
+@pytest.mark.parametrize("error", [User.DoesNotExist, PermissionDenied])
+def test_no_other_source_gives_a_refused_user_a_tenant(get, other_source, monkeypatch, error):
+    monkeypatch.setitem(globals(), "account_of", checking(error))
+    for url in IN_THE_VIEW:
+        with suppress(User.DoesNotExist):
+            assert get(url, "owner").status_code == 403, url
+        assert not Run.objects.exists(), url
+
+    for allowed in [("/plain",), ("/rest", "support"), ("/rest-sign-out", "support"), ("/sign-up",)]:
+        assert get(*allowed).status_code == 200
+    assert list(Run.objects.values_list("tenant_id", flat=True)) == ["globex"] * 4
+
+
+@pytest.fixture
+def in_view(rf, settings):
+    """Return a function that calls `action` in a view, which has signed `user` in."""
+    settings.TENANTFAIR = settings.TENANTFAIR | {"TENANT_FROM_REQUEST": f"{__name__}.account_of"}
+
+    def call(action, answers, user=None):
+        def view(request):
+            request.user = user or User(pk=1)
+            return action()
+
+        middleware, request = TenantMiddleware(view), rf.get("/")
+        middleware.tenant_of, request.user = Mock(side_effect=answers), AnonymousUser()
+        return middleware(request)
+
+    return call
+
+
+def test_a_refusal_ends_when_the_function_answers(in_view, other_source):
+    def sign_up():
+        assert current_tenant() is None
+        echo.enqueue()
+
+    in_view(sign_up, [None, User.DoesNotExist, None])
+
+    assert Run.objects.get().tenant_id == "globex"
+
+
+def test_a_refused_users_view_can_still_choose_a_tenant_or_none(in_view, other_source):
+    def choose():
+        assert current_tenant() is None
+        with tenant("chosen"):
+            echo.enqueue()
+        echo.using(tenant=runs.TENANTLESS).enqueue()
+
+    in_view(choose, [None, User.DoesNotExist])
+
+    assert [run.tenant_id for run in Run.objects.order_by("pk")] == ["chosen", None]
+
+
+@pytest.mark.parametrize(("action", "state"), [(runs.cancel_many, "queued"), (runs.retry_many, "failed")])
+class TestBulkActions:
+    @pytest.fixture(autouse=True)
+    def of_two_tenants(self, state):
+        for tenant_id in ("acme", "globex"):
+            run_in(state, tenant_id=tenant_id, task_path=echo.module_path)
+
+    @pytest.mark.parametrize("answer", [None, User.DoesNotExist, PermissionDenied])
+    @pytest.mark.parametrize("filters", [{}, {"task": echo}])
+    def test_a_lost_tenant_does_not_mean_all(self, in_view, action, answer, filters):
+        before = list(map(snapshot, Run.objects.order_by("pk")))
+        first = "acme" if answer is PermissionDenied else None
+
+        with pytest.raises(InvalidTenant, match="leave tenant_id out"):
+            in_view(partial(action, tenant_id=None, **filters), [first, answer])
+
+        assert list(map(snapshot, Run.objects.order_by("pk"))) == before
+
+    @pytest.mark.parametrize(
+        ("filters", "answer", "is_staff", "changed"),
+        [
+            ({}, None, False, 2),
+            ({"tenant_id": None}, None, True, 2),
+            ({"tenant_id": None}, PermissionDenied, True, 2),
+            ({"tenant_id": None}, "acme", False, 2),
+            ({"tenant_id": None, "task": echo.using(tenant="acme")}, None, False, 1),
+        ],
+    )
+    def test_other_calls_in_a_view_still_work(self, in_view, action, filters, answer, is_staff, changed):
+        call = partial(action, **{"task": echo} | filters)
+
+        assert in_view(call, [None, answer], User(pk=1, is_staff=is_staff)).changed == changed
+
+    def test_none_means_all_outside_a_request(self, action):
+        assert action(tenant_id=None, task=echo).changed == 2

@@ -50,11 +50,11 @@ groups:
 
       - alert: TenantfairQueueLate
         expr: max by (database, queue) (tenantfair_queue_late{level="problem"}) > 0
-        for: 1m
+        for: 5m
         labels: {severity: critical}
         annotations:
           summary: The queue {{ $labels.queue }} on {{ $labels.database }} is late.
-          description: Runs wait longer than QUEUE_MAX_WAIT. Add workers for this queue, or pause the task that manage.py tenantfair_health names.
+          description: Runs wait longer than QUEUE_MAX_WAIT. Add workers for this queue, or pause or cap the task that manage.py tenantfair_health names.
 
       - alert: TenantfairRunsFailing
         expr: max by (database) (tenantfair_problem{kind=~"runs_failing|failures_rising"}) > 0

@@ -24,7 +24,7 @@ CHECKS: Final = {
         Check(
             "tenantfair.E002",
             "No default cap is configured, so no worker would start.",
-            'Set "DEFAULTS": "0.8", or DEFAULT_MAX_ACTIVE_RUNS to the most active runs of one tenant.',
+            'Set "DEFAULTS": "0.9", or DEFAULT_MAX_ACTIVE_RUNS to the most active runs of one tenant.',
         ),
         Check(
             "tenantfair.E003",

@@ -180,6 +180,12 @@ def require_arguments_fit(function: Callable[..., Any], positional: int, names: 
     (_cached_bind if isinstance(function, Hashable) else _bind)(function, positional, names)
 
 
+def takes_keyword(function: Callable[..., Any], name: str) -> bool:
+    """Return whether `function` has a parameter of this name, or takes any keyword."""
+    parameters = signature_of(function).parameters
+    return name in parameters or any(each.kind == each.VAR_KEYWORD for each in parameters.values())
+
+
 def require_on_end_fits(task: AnyTask, on_end: AnyTask) -> None:
     """Raise `TypeError` if `on_end` takes the parameters of `task` neither by position nor by name.
 

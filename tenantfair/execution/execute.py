@@ -28,7 +28,7 @@ from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, tas
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
-from tenantfair.exceptions import TaskTimeout
+from tenantfair.exceptions import SchemaNotReady, TaskTimeout
 from tenantfair.execution import refusals
 from tenantfair.execution.context import (
     Attempt,
@@ -49,6 +49,7 @@ from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Rele
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.notifying import hooks
 from tenantfair.runs.notifying.log_facts import about, end_facts, end_line
+from tenantfair.runs.outcomes import SCHEMA_ERROR_CLASS
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.tenants import set_run_tenant
@@ -60,6 +61,8 @@ _UNDESCRIBED = {
     "exception_class_path": "tenantfair.exceptions.TenantFairError",
     "traceback": "the attempt failed, and its error could not be described",
 }
+# The tasks whose failed import has been logged. Not a set, because `setdefault()` lets only one thread win.
+_first_causes: dict[str, object] = {}
 
 
 def execute(
@@ -73,7 +76,7 @@ def execute(
     """Run a lease in this thread and return its outcome. No exception of the task is raised.
 
     - A run that was claimed after its expiry: `Expired`, without a call.
-    - A task that this host cannot find: `Abandoned`.
+    - A task that this host cannot find, or a schema that is not ready: `Abandoned`.
     - Arguments that do not fit the task: `Abandoned` for one to two hours, and then `Failed`.
     - Stored arguments that are not a list and a mapping: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
@@ -184,7 +187,7 @@ class Steps:
             self._course = traced(course, lease, self._worker_id)
             return self.context.run(next, self._course)
         except UnknownTask as error:
-            return _abandon(Abandoned(lease, error.reason), self._worker_id)
+            return _abandon(Abandoned(lease, error.reason), self._worker_id, error.__cause__)
         except BaseException as end:
             return self._outcome(end)
 
@@ -215,11 +218,13 @@ class Steps:
         return Retry(lease, dict(_UNDESCRIBED), None)
 
 
-def _abandon(outcome: Abandoned, worker_id: str | None) -> Abandoned:
-    facts = about("run_abandoned", outcome.lease, worker_id)
-    log_safely(
-        logger, logging.WARNING, "Run %s abandoned: %s", outcome.lease.run_id, outcome.reason, extra=facts
-    )
+def _abandon(outcome: Abandoned, worker_id: str | None, cause: BaseException | None = None) -> Abandoned:
+    """Log the outcome and return it. The traceback of `cause` is shown once for each task."""
+    lease, shown = outcome.lease, None
+    if cause is not None and _first_causes.setdefault(lease.task_path, mark := object()) is mark:
+        shown = errors.bounded(cause)
+    message, facts = "Run %s abandoned: %s", about("run_abandoned", lease, worker_id)
+    log_safely(logger, logging.WARNING, message, lease.run_id, outcome.reason, exc_info=shown, extra=facts)
     return outcome
 
 
@@ -250,6 +255,8 @@ class _Execution:
                 entered.enter_context(hooks.attempt_context(self.backend, tenant_id))
             except AttemptEnded as ended:  # it got no turn for its query
                 return ended.outcome
+            except SchemaNotReady as error:
+                return self._await_schema(error)
             except BaseException as error:  # like a task's, any error of the context fails one attempt
                 if isinstance(outcome := self._retry(error), Retry | Failed):
                     hooks.count_error()
@@ -261,6 +268,11 @@ class _Execution:
             except Exception as error:
                 outcome = self._retry(error)
             return self._leave(entered, outcome)
+
+    def _await_schema(self, error: SchemaNotReady) -> Abandoned:
+        """Postpone the run. It comes back every few seconds, so only the first time is logged."""
+        outcome = Abandoned(self.attempt.lease, str(error), SCHEMA_ERROR_CLASS)
+        return outcome if outcome.lease.abandons else _abandon(outcome, self.worker_id)
 
     def _leave(self, entered: ExitStack, outcome: Outcome) -> Outcome:
         """Leave the backend's context. An error fails the attempt, because it may be that of a commit."""

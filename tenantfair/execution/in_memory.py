@@ -21,6 +21,7 @@ from tenantfair.core import payloads
 from tenantfair.core.task_options import options_of
 from tenantfair.db import scopes
 from tenantfair.db.transactions import kept_usable
+from tenantfair.execution import ctrl_c
 from tenantfair.execution.context import Attempt, LeaseMonitor
 from tenantfair.execution.ended import Ended, EndState, stored_end
 from tenantfair.execution.execute import Steps
@@ -121,7 +122,11 @@ def start(result: AnyTaskResult) -> None:
     due = deque([run])
     for _ in range(_MOST_ATTEMPTS):
         run = due.popleft()
-        if _store(run, _execute(run, due)):
+        with ctrl_c.noted() as pressed:
+            is_due_again = _store(run, _execute(run, due))
+        if pressed.is_set():
+            raise KeyboardInterrupt
+        if is_due_again:
             # No later run of its key may overtake it.
             due.insert(0 if run.serial_key else len(due), run)
         elif run.result.is_finished and (on_end := options_of(run.result.task).on_end):

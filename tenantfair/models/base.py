@@ -1,4 +1,4 @@
-"""The base class and the helper that the models share."""
+"""The base class, the field and the helper that the models share."""
 
 from __future__ import annotations
 
@@ -17,6 +17,20 @@ if not apps.is_installed("tenantfair"):
 def check_function(function: str, *columns: str) -> Func:
     """Return a CHECK constraint that calls an installed SQL function with `columns` (decision 0014)."""
     return Func(*(F(column) for column in columns), function=function, output_field=models.BooleanField())
+
+
+class GeneratedField(models.GeneratedField):
+    """Django's field, without the checks that make Django 6.1 connect to every database.
+
+    They only ask whether the server supports such columns, and every supported PostgreSQL does.
+    """
+
+    def check(self, **kwargs: Any) -> Any:
+        return super().check(**kwargs | {"databases": []})
+
+    def deconstruct(self) -> Any:
+        name, _, args, kwargs = super().deconstruct()
+        return name, "django.db.models.GeneratedField", args, kwargs
 
 
 class DerivedState(models.Model):

@@ -9,7 +9,7 @@ from django.db.models import ExpressionWrapper, F, Func, Q, Value
 from django.db.models.functions import Now
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.models.base import DerivedState, check_function
+from tenantfair.models.base import DerivedState, GeneratedField, check_function
 
 MIN_SCAN_BUDGET: Final = 32
 MAX_SCAN_BUDGET: Final = 4096
@@ -218,7 +218,7 @@ class Schedule(DerivedState):
     ring_position = models.BigIntegerField(_("ring position"), unique=True)
     unfinished_count = models.BigIntegerField(_("unfinished runs"), db_default=0)
     # The ring index is partial on this column and not on the count, so that counting stays a HOT update.
-    in_ring = models.GeneratedField(
+    in_ring = GeneratedField(
         expression=ExpressionWrapper(Q(unfinished_count__gt=0), output_field=models.BooleanField()),
         output_field=models.BooleanField(),
         db_persist=True,

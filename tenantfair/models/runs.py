@@ -11,7 +11,7 @@ from django.db.models.lookups import Exact
 from django.utils.translation import gettext_lazy as _
 
 from tenantfair.models.added import added
-from tenantfair.models.base import check_function
+from tenantfair.models.base import GeneratedField, check_function
 from tenantfair.run_ids import new_run_id
 
 # The rows and keys of the indexes of failures. A query must spell them in the same way.
@@ -91,7 +91,7 @@ class Run(models.Model):
     status = models.TextField(_("status"), choices=Status, db_default=Status.RUNNING)
     # NULL and '' differ on purpose: NULL is the tenantless scope, '' is refused.
     tenant_id = models.TextField(_("tenant"), null=True, db_collation="C")  # noqa: DJ001
-    scope_key = models.GeneratedField(
+    scope_key = GeneratedField(
         expression=Coalesce("tenant_id", Value("")),
         output_field=models.TextField(_("scope"), db_collation="C"),
         db_persist=True,

@@ -243,8 +243,21 @@ class Figures:
     def queue_waits(self) -> dict[str, list[Wait]]:
         """By queue, the waits that no pause, cap, rate or key explains, the longest first."""
         with index_scans_only(self.using):
-            tenants = [*self.tenants, *([] if self.is_complete else self._probe_queues())]
-            return unexplained(tenants, self.capacity, self.policy, self.using)
+            return unexplained(self.tenants_of_queues, self.capacity, self.policy, self.using)
+
+    def late_waits(self) -> dict[str, list[Wait]]:
+        """Return those of `queue_waits` that are longer than `QUEUE_MAX_WAIT` allows."""
+        return {
+            queue: late
+            for queue, target in targets().items()
+            if (late := [wait for wait in self.queue_waits.get(queue, ()) if wait.wait > target])
+        }
+
+    @cached_property
+    def tenants_of_queues(self) -> list[TenantLoad]:
+        """The measured tenants, and more of each queue if those are only a sample."""
+        with index_scans_only(self.using):
+            return [*self.tenants, *([] if self.is_complete else self._probe_queues())]
 
     def _probe_queues(self) -> list[TenantLoad]:
         """Measure more tenants of each queue, because one queue's tenants can fill the whole sample."""

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from tenantfair.claim.records import Lease
 from tenantfair.core import values
 from tenantfair.exceptions import InvalidRun
+from tenantfair.jitter import jittered
 
 # The most signals that can be pending for one run.
 MAX_SIGNALS: Final = 1_000
@@ -24,10 +25,13 @@ EXPIRY_ERROR: Final = {
     "exception_class_path": "tenantfair.exceptions.RunExpired",
     "traceback": "tenantfair.exceptions.RunExpired: the run did not start in time",
 }
+SCHEMA_ERROR_CLASS: Final = "tenantfair.exceptions.SchemaNotReady"
 
 _RETRY_BASE: Final = timedelta(seconds=5)
 _ABANDON_BASE: Final = timedelta(seconds=30)
 _LONGEST_BACKOFF: Final = timedelta(hours=1)
+_SCHEMA_BASE: Final = timedelta(seconds=1)
+_LONGEST_SCHEMA_BACKOFF: Final = timedelta(seconds=10)
 
 
 class Unset(Enum):
@@ -171,12 +175,21 @@ class Released:
 
 @dataclass(frozen=True, slots=True)
 class Abandoned:
-    """This host cannot run the task. The run is retried after 30 s, doubling to an hour, and not poisoned."""
+    """This host cannot run the task. The run is retried after 30 s, doubling to an hour, and not poisoned.
+
+    A run that waits for its schema is retried after 1 s, doubling to 10 s.
+    """
 
     lease: Lease
     reason: str
     # The class under which the reason is recorded. django.tasks needs one that it can import.
     error_class: str = "builtins.ImportError"
+
+    def wait(self) -> timedelta:
+        """Return the delay until the run is due again."""
+        if self.error_class != SCHEMA_ERROR_CLASS:
+            return abandon_backoff(self.lease.abandons)
+        return jittered(1) * min(_doubled(_SCHEMA_BASE, self.lease.abandons), _LONGEST_SCHEMA_BACKOFF)
 
 
 @dataclass(frozen=True, slots=True)

@@ -185,6 +185,7 @@ class Worker:
                 # Before anything is connected: another driver would reject our connection options.
                 Database(alias).require_postgresql()
             preflight.check_libraries(self.config)
+            preflight.check_interpreter(self.config)
             preflight.check_retention(self.config)
             preflight.check_lease(self.config)
             preflight.check_pools(self.config)

@@ -258,7 +258,7 @@ def test_text_stays_text_and_payloads_need_their_permission(worker):
 def reading(response):
     """Return what a page says, without what changes from one second to the next."""
     page = Page(response.content.decode())
-    # A duration is one match, because "59 s" becomes "1 min 0 s".
+    # A duration is one match, because "59 s" becomes "1 min".
     times = r"(\d+ (d|h|min) )?\d+ (d|h|min|s)\b|[\d-]+ [\d:+]{8,}"
     return response.status_code, re.sub(times, "", page.text), page.links
 

@@ -29,7 +29,7 @@ SERVER_OPTIONS = {
     # It would work for one side during the other side's round.
     "autovacuum": "off",
 }
-README_SETTINGS = {"DEFAULTS": "0.8"}
+README_SETTINGS = {"DEFAULTS": "0.9"}
 # Those in the README of the last release.
 RELEASED_SETTINGS = {"DEFAULTS": "0.8"}
 

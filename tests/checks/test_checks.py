@@ -106,7 +106,7 @@ def test_e001_settings_that_cannot_work(settings: Any, value: Any) -> None:
 def test_e002_no_default_cap(settings: Any) -> None:
     settings.TENANTFAIR = {}
 
-    assert '{"DEFAULTS": "0.8"}' in found()["tenantfair.E002"]
+    assert '{"DEFAULTS": "0.9"}' in found()["tenantfair.E002"]
 
 
 def test_the_legacy_engine_needs_no_default_cap(settings: Any) -> None:

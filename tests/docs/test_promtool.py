@@ -94,6 +94,15 @@ def test_each_incident_fires_its_alert_and_no_other(tmp_path):
     promtool("test", "rules", tmp_path / "cases.yml")
 
 
+def test_a_queue_that_is_late_for_four_minutes_pages_nobody(tmp_path):
+    draining = case({'queue_late{queue="mail",level="problem"}': f"0+0x{MINUTES - 5} 1+0"}, [])
+    (tmp_path / "cases.yml").write_text(
+        yaml.safe_dump({"rule_files": [str(RULES_FILE)], "tests": [draining]})
+    )
+
+    promtool("test", "rules", tmp_path / "cases.yml")
+
+
 def test_a_stall_fires_its_alert_with_a_scrape_every_two_minutes(tmp_path):
     stall = case(found("stalled"), ["TenantfairTenantStalled"]) | {"interval": "2m"}
     tests = {"rule_files": [str(RULES_FILE)], "evaluation_interval": "30s", "tests": [stall]}

@@ -41,7 +41,14 @@ def stop(request, how, run_id):
     return JsonResponse({"visible": visible.call()})
 
 
-urlpatterns = [path("<how>/<run_id>", stop)]
+def stop_locally(request, run_id):
+    with connection.cursor() as cursor:
+        cursor.execute("SET LOCAL shop.account = 'acme'")
+    note.AsyncResult(run_id).revoke()
+    return JsonResponse({"visible": visible.call()})
+
+
+urlpatterns = [path("locally/<run_id>", stop_locally), path("<how>/<run_id>", stop)]
 
 
 @pytest.fixture(autouse=True)
@@ -94,3 +101,15 @@ def test_the_caller_keeps_its_tenant(client, monkeypatch, how, owner, is_atomic)
         assert client.get(f"/{how}/{run_id}").json()["visible"] == visible.call() == ["acme"]
 
     assert (set(heard), runs.get(run_id).state) == ({owner}, "cancelled")
+
+
+@pytest.mark.parametrize("owner", ["acme", "globex"])
+def test_an_account_that_was_set_locally_ends_with_its_request(client, monkeypatch, owner):
+    monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
+    with tenant(owner):
+        run_id = note.delay().id
+
+    with receiving() as heard:
+        assert client.get(f"/locally/{run_id}").json()["visible"] == ["acme"]
+
+    assert (set(heard), visible.call()) == ({owner}, [])

@@ -265,6 +265,19 @@ class TestUnrunnable:
         assert len(outcome.reason.encode()) <= 1024
         assert "\0" not in outcome.reason
 
+    def test_a_failed_import_is_logged_with_its_traceback_once_for_each_task(
+        self, tmp_path, monkeypatch, caplog
+    ):
+        module = f"needs_{uuid.uuid4().hex}"
+        (tmp_path / f"{module}.py").write_text("import os\nKEY = os.environ['NO_SUCH_KEY']\n")
+        monkeypatch.syspath_prepend(tmp_path)
+
+        for name in ("first", "first", "second"):
+            execute(lease_on(f"{module}.{name}"))
+
+        assert [bool(record.exc_info) for record in caplog.records] == [True, False, True]
+        assert caplog.text.count(f'{module}.py", line 2') == 2
+
     @pytest.mark.parametrize(
         "path",
         [
@@ -755,3 +768,10 @@ class TestCheckpoints:
         view = runs.get(lease.run_id)
         assert (view.state, view.claimed_at, view.tenant_admitted_at) == ("failed", None, None)
         assert len(view.errors) == 1
+
+
+@pytest.mark.parametrize(("abandons", "longest"), [(0, 1), (2, 4), (10_000, 10)])
+def test_a_run_that_waits_for_its_schema_comes_back_within_seconds(abandons, longest):
+    outcome = Abandoned(lease_on(tasks.add, abandons=abandons), "", runs.outcomes.SCHEMA_ERROR_CLASS)
+
+    assert longest / 2 < outcome.wait().total_seconds() <= longest

@@ -119,3 +119,7 @@ def test_released_abbreviations_of_the_workers_flags_still_work(limit: str, relo
     )
 
     assert (options.max_tasks, options.reload) == (3, True)
+
+
+def test_the_released_abbreviation_of_the_event_loop_still_works():
+    assert tenantfair_worker.Command().create_parser("manage.py", "worker").parse_args(["--e"]).event_loop

@@ -89,8 +89,8 @@ def test_a_tenants_explanation_has_it_and_advises_no_workers():
     [
         (DASHBOARD_URL, "Runs wait behind a serial key. Tenant: acme."),
         (DASHBOARD_URL, "Due 0 3 behind a key"),
-        (DASHBOARD_URL, "acme behind a key 6 h 0 min 0 3 behind a key"),
-        (partitions_url(), "0 3 behind a key 6 h 0 min behind a key"),
+        (DASHBOARD_URL, "acme behind a key 6 h 0 3 behind a key"),
+        (partitions_url(), "0 3 behind a key 6 h behind a key"),
         (partition_url("acme"), "Runs that wait for a serial key: 3"),
         ("/admin/tenantfair/queue/", "0 3 behind a key 1 0 0 behind a key 6 h"),
     ],

@@ -217,7 +217,7 @@ def test_without_a_configured_cap_the_error_prints_the_line_to_paste(configured:
     with pytest.raises(ConfigurationError) as caught:
         policy.synchronize()
 
-    assert 'TENANTFAIR = {"DEFAULTS": "0.8"}' in str(caught.value)
+    assert 'TENANTFAIR = {"DEFAULTS": "0.9"}' in str(caught.value)
 
 
 def test_lease_and_attempts_follow_the_settings(configured: Any) -> None:

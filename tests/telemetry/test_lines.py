@@ -123,3 +123,13 @@ def test_the_command_prints_the_line_once_unless_it_is_silenced(tmp_path, settin
     assert runs.get(run_id).state == "completed"
     assert printed.count(f"Run {run_id}") == expected
     assert not expected or printed.count(str(run_id)) == 1
+
+
+@pytest.mark.slow
+def test_the_second_verbosity_also_prints_each_start(tmp_path):
+    run_id = runs.enqueue(tasks.echo, tenant_id="acme")
+    code = "call_command('tenantfair_worker', '--batch', verbosity=2)"
+
+    printed = run(tmp_path, f"DATABASES = {{'default': {postgresql()}}}", code)
+
+    assert printed.count(f"Run {run_id} of tests.support.tasks.echo starts") == 1

@@ -168,6 +168,11 @@ def isolation_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
     run_until_idle(worker_id=WORKER)
 
 
+def run_started(monkeypatch: pytest.MonkeyPatch) -> None:
+    run_in("queued", tenant_id=TENANT, task_path="tests.support.tasks.echo")
+    run_until_idle(worker_id=WORKER)
+
+
 def run_put_off(monkeypatch: pytest.MonkeyPatch) -> None:
     turns = Turns(0)
     monkeypatch.setattr(turns, "_wait", lambda *_: False)
@@ -198,6 +203,7 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
         run_poisoned,
         launch_failed,
         executor_failed,
+        run_started,
         run_settled,
         fence_lost,
         run_timed_out,

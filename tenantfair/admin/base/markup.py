@@ -163,18 +163,20 @@ def json_block(start: str | None, length: int | None) -> SafeString:
 
 
 def duration(span: timedelta | None) -> str:
-    """Return a span in its two largest units, such as `2 h 5 min`."""
+    """Return a span in its two largest units, such as `2 h 5 min`. A second unit of 0 is left out."""
     if span is None:
         return "-"
     seconds = max(int(span.total_seconds()), 0)
     days, hours, minutes = seconds // 86_400, seconds // 3_600 % 24, seconds // 60 % 60
     if days:
-        return _("%(days)d d %(hours)d h") % {"days": days, "hours": hours}
-    if hours:
-        return _("%(hours)d h %(minutes)d min") % {"hours": hours, "minutes": minutes}
-    if minutes:
-        return _("%(minutes)d min %(seconds)d s") % {"minutes": minutes, "seconds": seconds % 60}
-    return _("%(seconds)d s") % {"seconds": seconds}
+        text = _("%(days)d d %(hours)d h") if hours else _("%(days)d d")
+    elif hours:
+        text = _("%(hours)d h %(minutes)d min") if minutes else _("%(hours)d h")
+    elif minutes:
+        text = _("%(minutes)d min %(seconds)d s") if seconds % 60 else _("%(minutes)d min")
+    else:
+        text = _("%(seconds)d s")
+    return text % {"days": days, "hours": hours, "minutes": minutes, "seconds": seconds % 60}
 
 
 def short_id(run_id: UUID) -> SafeString:

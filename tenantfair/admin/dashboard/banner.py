@@ -162,7 +162,8 @@ def _queue_late(problem: Problem, links: Links) -> Alert:
     detail = f"{detail} {WORDING['workers_full'].advice[None] % queue}"
     if problem.task_path:
         text = _("Most busy threads run one task. If it can wait, pause it instead.")
-        return _of_task(problem, links, headline, f"{detail} {text}")
+        if_long = _("A pause frees no thread, so if its runs are long, see “Cap long runs” in the manual.")
+        return _of_task(problem, links, headline, f"{detail} {text} {if_long}")
     return _of_workers(problem, links, headline, detail)
 
 

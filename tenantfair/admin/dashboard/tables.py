@@ -16,10 +16,11 @@ from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.databases import has_many_databases
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import cause_badge, duration, link, moment, with_detail
+from tenantfair.admin.base.markup import badge, cause_badge, duration, highlight, link, moment, with_detail
 from tenantfair.admin.runs.filters import PERIODS, RunFilters
 from tenantfair.admin.runs.listing import failed_runs
 from tenantfair.core.display import printable, quoted
+from tenantfair.core.reasons import WORDING
 from tenantfair.core.values import listed_queues
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT
@@ -27,6 +28,7 @@ from tenantfair.monitoring import Count, Figures, TenantLoad, Wait
 from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS
 from tenantfair.monitoring.findings.failures import last_error
+from tenantfair.monitoring.queue_waits import targets
 from tenantfair.runs.reading.searching import ERROR_CLASS, SHORT_ID_DIGITS
 
 MAX_ROWS: Final = 8
@@ -38,26 +40,48 @@ Table = dict[str, Any]
 
 
 def waits(figures: Figures, links: Links) -> Table:
-    """Return the tenants that wait longest, each once and a few for each cause, with no worker first."""
+    """Return the tenants that wait longest, each once and a few for each cause.
+
+    Those of late queues come first, as in the banner, and then those without a worker.
+    """
+    late = _late(figures)
     by_cause = defaultdict(list)
-    waiting = [(wait, tenant) for tenant in figures.tenants if (wait := tenant.main_wait)]
+    waiting = [
+        (wait, tenant)
+        for tenant in figures.tenants
+        if tenant.scope_key not in late and (wait := tenant.main_wait)
+    ]
     for wait, tenant in sorted(waiting, key=lambda pair: (pair[0].cause != "no_worker", pair[0].since)):
         by_cause[wait.cause].append((wait, tenant))
     queues = listed_queues() | {wait.queue for wait in figures.waits() if wait.queue}
+    shown = [*late.values(), *(pair for pairs in by_cause.values() for pair in pairs[:MAX_ROWS_PER_CAUSE])]
     rows = [
         {
             "tenant": links.tenant(tenant.scope_key),
             "cause": _cause(wait),
-            "wait": _age(wait, names_queue=len(queues) > 1),
+            "wait": _age(wait, is_late=tenant.scope_key in late, names_queue=len(queues) > 1),
             "backlog": _held_back(tenant, links),
         }
-        for pairs in by_cause.values()
-        for wait, tenant in pairs[:MAX_ROWS_PER_CAUSE]
+        for wait, tenant in shown
     ]
     return {"rows": rows, "url": links.tenants_by("oldest_wait")}
 
 
-def _age(wait: Wait, *, names_queue: bool) -> str:
+def _late(figures: Figures) -> dict[str, tuple[Wait, TenantLoad]]:
+    """Return by scope key the longest waits of each late queue, with their tenants."""
+    late = [wait for waits in figures.late_waits().values() for wait in waits[:MAX_ROWS_PER_CAUSE]]
+    tenants = {tenant.scope_key: tenant for tenant in figures.tenants_of_queues} if late else {}
+    found: dict[str, tuple[Wait, TenantLoad]] = {}
+    for wait in sorted(late, key=lambda wait: wait.since):
+        found.setdefault(wait.scope_key, (wait, tenants[wait.scope_key]))
+    return found
+
+
+def _age(wait: Wait, *, is_late: bool, names_queue: bool) -> str:
+    if is_late:
+        return with_detail(
+            highlight(duration(wait.wait)), _("late in the queue %s") % quoted(wait.queue or "")
+        )
     if names_queue and wait.queue:
         return with_detail(duration(wait.wait), _("in the queue %s") % quoted(wait.queue))
     return duration(wait.wait)
@@ -65,9 +89,12 @@ def _age(wait: Wait, *, names_queue: bool) -> str:
 
 def _cause(wait: Wait) -> SafeString:
     """Return the badge of a wait. Beside it, a tenant may be seen with fewer running runs than its cap."""
-    badge = cause_badge(wait.cause)
+    target = targets().get(wait.queue or "")
+    if wait.cause == "workers_full" and target is not None and wait.wait <= target:
+        return badge("in_time", WORDING[wait.cause].label)
+    cause = cause_badge(wait.cause)
     is_below_cap = wait.is_between_runs and wait.cause == "at_cap"
-    return with_detail(badge, _("its next run is starting")) if is_below_cap else badge
+    return with_detail(cause, _("its next run is starting")) if is_below_cap else cause
 
 
 def _held_back(tenant: TenantLoad, links: Links) -> SafeString:
@@ -103,8 +130,12 @@ def shares(figures: Figures, links: Links) -> Table:
         # Workers that call themselves full use the threads that hold no run of this database.
         is_full = figures.totals.busy_threads >= figures.totals.threads
         elsewhere = _("idle or on other databases") if has_many_databases() else _("between two runs")
-        is_idle = not is_full and not has_many_databases()
-        rows.append(row(_("idle threads") if is_idle else elsewhere, idle, is_idle=True))
+        if is_full or has_many_databases():
+            parts = {elsewhere: idle}
+        else:
+            reserved = min(idle, figures.capacity.idle_reserve)
+            parts = {_("idle threads"): idle - reserved, _("reserved for quiet tenants"): reserved}
+        rows += [row(label, count, is_idle=True) for label, count in parts.items() if count]
     return {"rows": rows, "url": links.tenants_by("running"), "is_of_threads": figures.among is None}
 
 

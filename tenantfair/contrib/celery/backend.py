@@ -75,6 +75,14 @@ class Backend(BaseBackend):  # type: ignore[misc]
             note = partial(results.write_notes, [task_id], self._fitted(meta))
             current.write(partial(from_any_thread, note))  # a note counts only if it is newer than the run
             return
+        if (
+            result is None
+            and state == states.SUCCESS
+            and attempt.result
+            and attempt.result["status"] == state
+        ):
+            # The task has stored its result with `update_state()`, and returns nothing.
+            meta["result"] = self._unpack(attempt.result)["result"]
         is_progress = state not in states.READY_STATES and state != states.RETRY
         # A worker writes the progress of all its tasks in one statement, so that has the limit of any run.
         limit = get_settings().max_payload_bytes if is_progress else None

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from celery import Celery, Task, signals
 from celery.app.defaults import DEFAULTS
@@ -18,6 +18,7 @@ from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import batches, internals, lifecycle, options
 from tenantfair.contrib.celery.messages import PREFIX
 from tenantfair.contrib.celery.publishing import is_sent_at_once
+from tenantfair.contrib.celery.queues import declared_queues
 from tenantfair.contrib.celery.tasks import import_tasks
 from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
@@ -103,7 +104,10 @@ def _broker(app: Celery) -> Iterator[CheckMessage]:
     conf = app.conf
     if not str(conf.broker_write_url).startswith(options.URL):
         if not conf.task_always_eager:
-            hint = f'Set CELERY_BROKER_URL = "{options.URL}". An environment variable of that name wins.'
+            hint = (
+                f'Set CELERY_BROKER_URL = "{options.URL}". An environment variable of that name wins.'
+                " An app without a namespace reads the setting BROKER_URL instead."
+            )
             yield Warning("Celery sends its tasks to another broker", hint=hint, id="tenantfair.W201")
         return
     for is_wrong, detail, hint in (
@@ -249,12 +253,9 @@ def _priorities(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
 def _shared_turns(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
     """Report queues that took turns on a broker. That is no warning, because each may have its own worker."""
     settings = get_settings()
-    if settings.defaults != "0.8" or settings.engine == "legacy":
+    if not settings.gets_newer_advice or settings.engine == "legacy":
         return
-    conf = app.conf
-    named = [*(conf.task_queues or [conf.task_default_queue]), *_routed_queues(conf.task_routes)]
-    named += [getattr(task, "queue", None) for task in tasks.values()]
-    queues = {str(getattr(queue, "name", queue)) for queue in named if queue}
+    queues = declared_queues(app, tasks.values())
     if len(queues) > 1 and not (settings.queue_turns or queues & settings.queue_limits.keys()):
         detail = (
             "These queues take no turns on one worker, so a task waits for its tenant's older tasks in all"
@@ -262,14 +263,6 @@ def _shared_turns(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
         )
         hint = "List those with bulk work in TENANTFAIR['QUEUE_TURNS'], unless they have their own workers."
         yield Info(detail, hint=hint, id="tenantfair.I204")
-
-
-def _routed_queues(routers: Any) -> Iterator[object]:
-    """Yield the queues in the tables of `task_routes`. A router that is a function is not called."""
-    for router in routers if isinstance(routers, list | tuple) else [routers]:
-        with suppress(TypeError, ValueError):  # it is no table
-            for route in dict(router).values():
-                yield route.get("queue") if isinstance(route, Mapping) else route
 
 
 def check_tenants(aliases: Sequence[str]) -> Iterator[CheckMessage]:

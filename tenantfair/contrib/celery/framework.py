@@ -31,6 +31,7 @@ from tenantfair.contrib.celery import (
     transport,  # noqa: F401 - as the backend
 )
 from tenantfair.contrib.celery.messages import PREFIX, Message, latest_message
+from tenantfair.contrib.celery.queues import declared_queues
 from tenantfair.contrib.celery.tasks import adopt_later_tasks, import_tasks, loaded_app, task_named
 from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
@@ -81,6 +82,11 @@ class CeleryFramework(Framework):
         except ImportError as error:
             raise ConfigurationError(f"Celery's tasks cannot be imported: {error}") from error
         adopt_later_tasks()
+
+    def declared_queues(self) -> set[str]:
+        """Return the app's queues. A task without a route goes to the default one, listed or not."""
+        app = loaded_app()
+        return {app.conf.task_default_queue, *declared_queues(app, app.tasks.values())}
 
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Set a worker with threads up."""

@@ -25,7 +25,7 @@ from tenantfair.run_ids import new_run_id
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.enqueuing.creating import create
 from tenantfair.runs.new import Preparation, run_defaults
-from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, chosen_tenant
+from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, chosen_tenant, unless_refused
 
 _HIGHEST_PRIORITY: Final = 100
 
@@ -127,7 +127,7 @@ def new_run(message: Message) -> runs.NewRun:
     return runs.NewRun(
         task=task,
         args=[message.stored()],
-        tenant_id=_tenant(message, _other_schema(message, task) or _current_tenant(task)),
+        tenant_id=_tenant(message, unless_refused(_other_schema(message, task)) or _current_tenant(task)),
         run_id=message.run_id,
         run_after=message.time("eta"),
         queue_name=message.queue,
@@ -169,7 +169,7 @@ def _tenant(message: Message | None, tenant: TenantKey | Tenantless | None) -> T
         args, kwargs, _ = message.decode(options.get_app())
         given = {**message.options, "queue": message.queue, "priority": message.priority}
         named = function(message.name, args, kwargs, {"options": given, "headers": dict(message.headers)})
-        tenant = tenant if named is None else named
+        tenant = tenant if named is None else unless_refused(named)
     return TENANTLESS if tenant is None or tenant == "" else tenant
 
 

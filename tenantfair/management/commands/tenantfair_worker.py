@@ -26,7 +26,7 @@ from tenantfair.telemetry.failures import FRAMEWORK_LOGGERS, quiet_framework
 from tenantfair.telemetry.logs import own_loggers
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, Worker
 from tenantfair.worker.config import logger as worker_logger
-from tenantfair.worker.startup import preflight
+from tenantfair.worker.startup import declared_queues, preflight
 from tenantfair.worker.startup.reserve_split import Place
 from tenantfair.worker.supervision.children import Settle, Work
 from tenantfair.worker.supervision.reloading import Reloader, is_first_start
@@ -54,6 +54,7 @@ _CHILD_OPTIONS: Final = (
     "database",
     "drain_timeout",
     "event_loop",
+    "exclude_queue",
     "health_file",
     "interval",
     "max_rss",
@@ -77,7 +78,7 @@ Claim runs and run them until told to stop.
 
 A worker serves all of tenantfair's databases unless --database names some. They share its threads in turn.
 
-A worker serves all queues unless --queue names some. A tenant's cap holds across all queues.
+A worker serves all queues unless --queue or --exclude-queue names some. A tenant's cap holds across all.
 
 SIGTERM or SIGINT drains: nothing more is claimed, what has not begun is given back, running tasks may end or
 yield until --drain-timeout and are then given back. A second signal ends the process at once, unless
@@ -148,6 +149,9 @@ class Command(BaseCommand):
     def _begin(self, options: dict[str, Any]) -> None:
         """Become the supervisor, or else the worker, of a command that no other of ours has started."""
         options["database"] = _aliases(options["database"])
+        if options["queue"] and options["exclude_queue"]:
+            message = "--exclude-queue cannot be combined with --queue. Leave one of them out"
+            raise CommandError(message, returncode=EXIT_USAGE)
         _set_up_output(options["verbosity"])
         can_repeat = self._owns_process and is_own_command_line()
         # A debugger has started this very process, and would lose it.
@@ -214,8 +218,6 @@ def _pool_options(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
-    # `call_command()` passes a keyword on as it is.
-    queues = [options["queue"]] if isinstance(options["queue"], str) else options["queue"]
     work = process.role if isinstance(process.role, Work) else None
     place = None
     if work and work.board is not None:
@@ -232,7 +234,7 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
             listen=False if options["no_listen"] else None,
             health_file=options["health_file"],
             metrics_address=options["metrics_port"],
-            queues=queues,
+            queues=_queues(options),
             reserve=options["reserve"],
             max_rss=options["max_rss"],
             event_loop=options["event_loop"],
@@ -245,6 +247,14 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
             reloads=options["reload"],
             place=place,
         )
+
+
+def _queues(options: dict[str, Any]) -> list[str] | None:
+    # `call_command()` passes a keyword on as it is.
+    named, excluded = (
+        [given] if isinstance(given, str) else given for given in (options["queue"], options["exclude_queue"])
+    )
+    return declared_queues.all_but(excluded) if excluded else named
 
 
 def _run(process: WorkerProcess, worker: Worker) -> int:
@@ -384,11 +394,18 @@ def _add_flags(parser: CommandParser) -> None:
         help="serve only this queue; repeat it for several (default: all queues)",
     )
     parser.add_argument(
+        "--exclude-queue",
+        action="append",
+        type=_queue,
+        metavar="NAME",
+        help="serve the project's declared queues except this one; repeat it for several",
+    )
+    parser.add_argument(
         "--reserve",
         type=integer(0, 999),
         metavar="N",
         help='keep N threads from tenants above their share; needs TENANTFAIR["SHARE"] = "slots"'
-        ' (default: RESERVE, scaled down if --concurrency leaves no room for it. With DEFAULTS "0.8" that is'
+        ' (default: RESERVE, scaled down if --concurrency leaves no room for it. With DEFAULTS "0.9" that is'
         " one thread in seven, and at most ten. For a process pool or without either setting, it is a tenth"
         " of four or more threads, and at least one)",
     )
@@ -456,6 +473,7 @@ def _add_flags(parser: CommandParser) -> None:
     # Abbreviations that a release accepted and newer flags made ambiguous. This keeps them out of the help.
     flags = parser._option_string_actions
     flags |= dict.fromkeys(("--ma", "--max", "--max-"), flags["--max-tasks"])
+    flags["--e"] = ArgumentParser().add_argument("--event-loop", action="store_true")
     flags["--pr"] = flags["--processes"]
     flags |= dict.fromkeys(("--r", "--re"), ArgumentParser().add_argument("--reload", action="store_true"))
 

@@ -28,6 +28,8 @@ from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.culprits import majority
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
 from tenantfair.monitoring.retries import read_repeating, read_restarts
+from tenantfair.runs.outcomes import SCHEMA_ERROR_CLASS
+from tenantfair.runs.reading.searching import ERROR_CLASS
 from tenantfair.runs.states import SLICES, database_now
 from tenantfair.runs.successors import serial_keys
 
@@ -48,6 +50,8 @@ _SMALLEST_FRACTION: Final = 0.05
 _TENANT_PERCENT: Final = 50
 # So many failures in a row get a warning even in a single run.
 _ENDLESS: Final = 25
+# A run is postponed so often in about an hour of waiting for its schema.
+_MOST_SCHEMA_WAITS: Final = 400
 _RECENT: Final = timedelta(minutes=RECENT_MINUTES)
 _OLDEST_FAILURE: Final = timedelta(hours=1)
 # A task that has not failed for so long is no longer called broken, or one that was removed would stay so.
@@ -284,7 +288,8 @@ def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     history = {"in_a_row": F("failures") - PAST_FAILURES, "since": Coalesce("started_at", "enqueued_at")}
     rows, is_cut = read_repeating(figures.runs.values(*columns, **history))
     # A worker that holds such a run has its task.
-    if given_back := [row for row in rows if row["claim_abandons"] and row["claimed_by"] is None]:
+    given_back = [row for row in rows if row["claim_abandons"] and row["claimed_by"] is None]
+    if given_back := _without_new_schemas(given_back, figures):
         text = f"Runs whose task no worker could import or call: {_counted(given_back, is_cut)}."
         yield of_runs("task_not_runnable", given_back, text, figures, is_cut=is_cut)
     # A checkpoint resets the count of starts, and shows that the running attempt gets further.
@@ -304,6 +309,14 @@ def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         if not is_strict and len(_without_completions(figures, of_others)) < _FEWEST_FAILURES:
             found = _contained(found, looping)
         yield found
+
+
+def _without_new_schemas(rows: list[Row], figures: Figures) -> list[Row]:
+    """Leave out the runs that wait for their schema, unless that takes longer than a sign-up would."""
+    young = [row["pk"] for row in rows if row["claim_abandons"] < _MOST_SCHEMA_WAITS]
+    runs = figures.runs.filter(pk__in=young).alias(error=ERROR_CLASS)
+    waiting = set(runs.filter(error=SCHEMA_ERROR_CLASS).values_list("pk", flat=True))
+    return [row for row in rows if row["pk"] not in waiting]
 
 
 def _failing_as_they_arrive(figures: Figures) -> list[Row]:

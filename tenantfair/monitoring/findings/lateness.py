@@ -13,10 +13,8 @@ from tenantfair.monitoring.queue_waits import targets
 
 def queues(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Yield a finding for each late queue."""
-    for queue, target in targets().items():
-        if not (late := [wait for wait in figures.queue_waits.get(queue, ()) if wait.wait > target]):
-            continue
-        worst, most = late[0], target.total_seconds()
+    for queue, late in figures.late_waits().items():
+        worst, most = late[0], targets()[queue].total_seconds()
         seconds = worst.wait.total_seconds()
         message = (
             f"The queue {queue!r} is late: a run has waited {seconds:.0f} s ({worst.cause}),"

@@ -20,9 +20,11 @@ from django.db.models.functions import Now
 
 from tenantfair import audit, databases
 from tenantfair.compat import AnyTask, Task
+from tenantfair.conf import get_settings
 from tenantfair.core import values
 from tenantfair.core.task_options import UniqueKey
 from tenantfair.db import Database, plans, wakeups
+from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import AuditEntry, Run
 from tenantfair.models.batches import BATCHES_PER_COMMIT
 from tenantfair.run_ids import new_run_id
@@ -31,9 +33,11 @@ from tenantfair.runs.batches import marking
 from tenantfair.runs.enqueuing import unique_keys
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.notifying import announcing
+from tenantfair.runs.outcomes import UNSET
+from tenantfair.runs.reading.owners import Owner
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, Word, ids_in_states, in_states
 from tenantfair.runs.successors import serial_keys
-from tenantfair.tenants import TenantKey, Tenantless
+from tenantfair.tenants import is_request_without_tenant
 
 BATCH_SIZE: Final = 1_000
 # The pauses, in seconds, before each further try of the runs that were locked.
@@ -70,7 +74,7 @@ Record = Callable[[BulkResult, Counter[str]], None]
 
 def cancel_many(
     *,
-    tenant_id: TenantKey | Tenantless | None = None,
+    tenant_id: Owner | None = UNSET,
     task: AnyTask | str | None = None,
     state: State | Word | Iterable[State | Word] | None = None,
     queue: str | None = None,
@@ -88,6 +92,8 @@ def cancel_many(
     Only the runs that match at the start are changed. Each batch is a transaction of its own, unless the
     caller has one open. `progress` gets the result so far at the start and after each batch.
 
+    In a request without a tenant, `tenant_id=None` raises `InvalidTenant`, unless the user is staff.
+
     With `tenant_id` as the only filter, the tenant's open batches of runs are cancelled first, so that no
     stage and no `on_failure` run follows. The runs of `on_end` tasks are spared, unless `task` names them.
     """
@@ -98,7 +104,7 @@ def cancel_many(
 
 def retry_many(
     *,
-    tenant_id: TenantKey | Tenantless | None = None,
+    tenant_id: Owner | None = UNSET,
     task: AnyTask | str | None = None,
     state: State | Word | Iterable[State | Word] | None = None,
     queue: str | None = None,
@@ -129,6 +135,10 @@ def _change_matching(
     actor: str | None,
     using: str | None,
 ) -> BulkResult:
+    if filters["tenant_id"] is UNSET:
+        filters = {**filters, "tenant_id": None}
+    elif filters["tenant_id"] is None and getattr(filters["task"], "tenant", None) is None:
+        _refuse_lost_tenant()
     chosen = selection.select(transition, **filters)
     values.callback(progress, what="progress")
     if using is None and isinstance(task := filters["task"], Task):
@@ -163,6 +173,14 @@ def _change_matching(
     with audit.acting_as_given(actor):
         databases.on_these(change_on, aliases)
     return _total(so_far.values())
+
+
+def _refuse_lost_tenant() -> None:
+    """Keep `tenant_id=current_tenant()` in a customer's view from selecting the runs of all tenants."""
+    if get_settings().has_tenants and is_request_without_tenant():
+        raise InvalidTenant(
+            "tenant_id is None, and this request has no tenant. To act on all tenants, leave tenant_id out"
+        )
 
 
 def cancel_batches(

@@ -39,7 +39,6 @@ from tenantfair.runs.outcomes import (
     Snoozed,
     Waiting,
     Yielded,
-    abandon_backoff,
 )
 from tenantfair.runs.successors import serial_keys
 from tenantfair.telemetry.failures import report_failure
@@ -396,7 +395,7 @@ def _converted(outcome: Outcome) -> Write:
             return _row(lease, "expired", error=_error(EXPIRY_ERROR))
         case Abandoned(reason=reason, error_class=error_class):
             record = {"exception_class_path": error_class, "traceback": reason}
-            return _row(lease, "abandoned", error=_error(record), delay=abandon_backoff(lease.abandons))
+            return _row(lease, "abandoned", error=_error(record), delay=outcome.wait())
 
 
 def _row(

@@ -18,6 +18,7 @@ from tenantfair.conf import get_settings
 from tenantfair.core.display import printable, quoted
 from tenantfair.core.reasons import BATCH_ENDS, LOCK_ADVICE, READ_ONLY_ADVICE, RESERVE_ADVICE, WORDING, Reason
 from tenantfair.runs.attempts.isolating import IsolationReason
+from tenantfair.runs.outcomes import SCHEMA_ERROR_CLASS
 from tenantfair.runs.successors.serial_keys import BEHIND_LIMIT
 
 
@@ -129,6 +130,8 @@ class Explanation:
         """The part of `advice` that is about the reason itself."""
         if advice := _advice_for_obstacle(self):
             return advice
+        if self.last_error == SCHEMA_ERROR_CLASS and self.reason == "scheduled":
+            return _("If nothing is creating that schema, create and migrate it.")
         if self.lease_expired and self.reason == "waiting":
             return _("Check that the run has stopped, then reap its lease.")
         if self.awaits_key:
@@ -224,10 +227,12 @@ def _sentences(why: Explanation) -> Iterator[str]:
         yield _("An open transaction locks the tenant.")
     else:
         yield from _reason(why)
-    if why.last_error:
+    if why.last_error == SCHEMA_ERROR_CLASS:
+        yield _("It waits until the tenant's schema has its tables.")
+    elif why.last_error:
         yield _("The run's last error was %s.") % printable(why.last_error.removeprefix("builtins."))
     yield from _move(why)
-    if why.abandons and why.reason == "scheduled":
+    if why.abandons and why.reason == "scheduled" and why.last_error != SCHEMA_ERROR_CLASS:
         yield _("It waits for a worker that has its task and accepts its arguments; see its last error.")
     if why.behind:
         yield behind_sentence(why.behind)

@@ -51,6 +51,11 @@ class Capacity:
         """Return how many threads the workers of `queue` have outside their reserves."""
         return sum(each.threads - each.reserve for each in self.serving(queue))
 
+    @property
+    def idle_reserve(self) -> int:
+        """How many of the workers' free threads are reserved."""
+        return sum(min(each.reserve, max(each.threads - each.busy, 0)) for each in self.workers)
+
     def shares_workers(self, queue: str | None, other: str) -> bool:
         """Return whether a worker of `queue` also serves `other`."""
         return any(each.queues is None or other in each.queues for each in self.serving(queue))

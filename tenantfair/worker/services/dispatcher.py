@@ -16,6 +16,7 @@ for work delays the first by up to 20 ms, until it is granted something again (d
 
 from __future__ import annotations
 
+import logging
 import math
 import threading
 import time
@@ -407,6 +408,10 @@ class Dispatcher(Service):
         if (lease := held.lease).work_class == "expired" and not lease.is_late:
             message = "Run %s of %s starts again, because its lease expired. It may have run in part or whole"
             self.log.warning("run_taken_over", message, lease.run_id, lease.task_path, **run_facts(lease))
+        if logger.isEnabledFor(logging.DEBUG) and not lease.is_late:
+            self.log.debug(
+                "run_started", "Run %s of %s starts", lease.run_id, lease.task_path, **run_facts(lease)
+            )
         try:
             self._executor.launch(held, self._completer)
         except Exception:  # whatever it is, a lease without a thread must not be renewed for ever

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 from dataclasses import replace
 from typing import Final
 
@@ -71,6 +72,16 @@ def check_libraries(config: WorkerConfig) -> None:
     """Warn of undocumented names that a library has lost, since a worker runs no system checks."""
     for problem in internals.describe_missing():
         _warn(config, problem)
+
+
+def check_interpreter(config: WorkerConfig) -> None:
+    """Warn if threads inherit their starter's context, and with it the current tenant."""
+    if getattr(sys.flags, "thread_inherit_context", False):  # from Python 3.14 on
+        _warn(
+            config,
+            "new threads inherit their starter's context, so a pool's thread keeps the tenant of the task"
+            " that started it. Set PYTHON_THREAD_INHERIT_CONTEXT=0 for workers and web processes",
+        )
 
 
 def check_frameworks(config: WorkerConfig) -> None:

@@ -288,8 +288,7 @@ class TestFigures:
         waits = section(dashboard(staff), "waits")
 
         assert waits.text.endswith(
-            "older workers full 4 h 0 min 1 patient workers full 1 h 0 min 1"
-            " capped at its cap 3 h 0 min 1 held paused 2 h 0 min 1"
+            "older workers full 4 h 1 patient workers full 1 h 1 capped at its cap 3 h 1 held paused 2 h 1"
         )
         assert [tenant.pk for tenant in listed(staff, waits.links[0])][:2] == ["older", "capped"]
 
@@ -302,7 +301,7 @@ class TestFigures:
         policy.pause("held")
 
         assert section(dashboard(staff), "waits").text.endswith(
-            "Due capped no worker 2 h 0 min 1 lost no worker 1 h 0 min 1 expired held paused 3 h 0 min 1"
+            "Due capped no worker 2 h 1 lost no worker 1 h 1 expired held paused 3 h 1"
         )
 
     @pytest.mark.parametrize(("busy", "rest"), [(1, "idle threads"), (4, "between two runs")])
@@ -336,6 +335,20 @@ class TestFigures:
         assert section(dashboard(staff), "shares").text.endswith(
             "acme 30 % 3 globex 10 % 1 idle threads 60 % 6"
         )
+
+    @pytest.mark.parametrize(
+        ("busy", "rest"),
+        [
+            (7, "reserved for quiet tenants 30 % 3"),
+            (5, "idle threads 20 % 2 reserved for quiet tenants 30 % 3"),
+        ],
+    )
+    def test_idle_threads_that_are_reserved_are_called_so(self, staff, busy, rest):
+        worker_status(threads=10, busy=busy, reserve=3)
+        for _ in range(busy):
+            running("acme")
+
+        assert section(dashboard(staff), "shares").text.endswith(f"% {busy} {rest}")
 
     def test_failures_are_grouped_and_lead_to_their_runs_and_to_a_retry(self, staff: Client) -> None:
         failed("acme", "shop.sync", 3)

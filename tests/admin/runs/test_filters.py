@@ -148,9 +148,9 @@ def test_running_runs_name_their_worker_and_the_longest_comes_first(reader):
     response = show(reader, state="running")
 
     assert rows(response) == [long, short]
-    assert "running on web-2, started 3 h 0 min ago" in page_of(response).text
+    assert "running on web-2, started 3 h ago" in page_of(response).text
     assert rows(show(reader, worker="web-1")) == [short]
-    assert "1 h 0 min so far" in page_of(reader.get(run_url(short.pk))).text
+    assert "1 h so far" in page_of(reader.get(run_url(short.pk))).text
 
 
 def test_a_range_is_read_in_the_readers_time_zone(reader, settings):

@@ -63,9 +63,9 @@ def test_the_list_shows_why_a_tenant_waits(staff: Client) -> None:
 
     text = page_of(staff.get(partitions_url())).text
 
-    assert "busy 2 1 1 h 0 min at its cap" in text
-    assert "deep 1 3 2 h 0 min workers full" in text
-    assert "0 2 3 h 0 min paused" in text
+    assert "busy 2 1 1 h at its cap" in text
+    assert "deep 1 3 2 h workers full" in text
+    assert "0 2 3 h paused" in text
 
 
 def test_a_tenant_at_its_cap_with_fewer_running_runs_says_why(staff: Client) -> None:

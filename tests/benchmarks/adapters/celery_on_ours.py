@@ -19,7 +19,7 @@ setup_django(
     "tenantfair",
     "tenantfair.backend.TenantFairBackend",
     TENANTFAIR={
-        "DEFAULTS": "0.8",
+        "DEFAULTS": "0.9",
         "CELERY": {"APP": f"{celery.__name__}.app", "TENANT": f"{__name__}.tenant_of"},
     },
 )

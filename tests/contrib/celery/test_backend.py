@@ -253,3 +253,21 @@ def test_a_result_is_found_on_any_database_while_another_is_down(east, settings,
     drain()
     with down("default"):
         assert result.get() == 1
+
+
+@app.task(bind=True)
+def report(self, state, value):
+    self.update_state(state=state, meta={"rows": [3]})
+    return value
+
+
+@pytest.mark.parametrize(
+    ("state", "value", "result"),
+    [("SUCCESS", None, {"rows": [3]}), ("SUCCESS", 0, 0), ("PROGRESS", None, None)],
+)
+def test_a_task_that_returns_nothing_keeps_the_success_that_it_has_stored(state, value, result):
+    sent = report.delay(state, value)
+
+    drain()
+
+    assert (fresh(sent).state, fresh(sent).get()) == ("SUCCESS", result)

@@ -202,6 +202,7 @@ def test_tasks_that_get_a_process_for_a_soft_limit_are_named_until_the_project_c
         ({"shop.*": {"queue": "bulk"}}, {}, True),
         (["shop.route", len, [("shop.*", "bulk")]], {}, True),
         (None, {}, False),
+        ({"shop.*": "bulk"}, {"DEFAULTS": "0.9"}, True),
         ({"shop.*": "bulk"}, {"DEFAULTS": "0.6"}, False),
         ({"shop.*": "bulk"}, {"DEFAULTS": None}, False),
         ({"shop.*": "bulk"}, {"TENANT_MODE": "none"}, False),
@@ -219,3 +220,11 @@ def test_several_queues_without_turns_are_named_to_new_projects(
     found = [each.msg for each in checks.check_app() if each.id == "tenantfair.I204"]
 
     assert [text.endswith(": bulk, celery") for text in found] == [True] * is_named
+
+
+def test_another_broker_is_reported_with_both_names_of_the_setting(conf):
+    conf.broker_write_url = "memory://"
+
+    (warning,) = (each for each in run_checks() if each.id == "tenantfair.W201")
+
+    assert {"CELERY_BROKER_URL", "BROKER_URL"} <= set(warning.hint.split())

@@ -26,7 +26,7 @@ SCENES = {
     "unsplit": (1100, {"RESERVE_PROCESS": False}),
     "0.6": (1100, {"DEFAULTS": "0.6"}),
 }
-RESERVES = {"0.8": 3, "0.6": 10}
+RESERVES = {"0.9": 3, "0.6": 10}
 
 
 class Scene(Stage):
@@ -36,7 +36,7 @@ class Scene(Stage):
         url = urlsplit(os.environ["DATABASE_URL"])
         server = SimpleNamespace(url=lambda name: f"{url.scheme}://{url.netloc}/{name}?{url.query}")
         super().__init__(server, connection.settings_dict["NAME"], folder)
-        self.tenantfair = {"DEFAULTS": "0.8", **settings}
+        self.tenantfair = {"DEFAULTS": "0.9", **settings}
         self.reserve = RESERVES[self.tenantfair["DEFAULTS"]]
         # The unreserved threads, but for the bystander's long run and one that a lender may keep.
         self.lent = THREADS - self.reserve - 2
@@ -105,10 +105,10 @@ def test_the_bystanders_runs_start_once_and_complete_before_the_neighbours(scene
 @pytest.mark.parametrize(
     ("table", "flags", "weights", "threads"),
     [
-        ("0.8", "", [1] * 3, 17),
+        ("0.9", "", [1] * 3, 17),
         ("0.6", "", [1] * 10, 10),
-        ("0.8", "--concurrency 27 --reserve 10", [1] * 10, 17),
-        ("0.8", "--concurrency 24 --reserve 7", [1, 2, 4], 17),
+        ("0.9", "--concurrency 27 --reserve 10", [1] * 10, 17),
+        ("0.9", "--concurrency 24 --reserve 7", [1, 2, 4], 17),
     ],
 )
 def test_a_quiet_tenant_starts_beside_the_promised_number_that_hang(

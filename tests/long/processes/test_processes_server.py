@@ -156,7 +156,7 @@ def test_a_worker_without_a_default_cap_exits_78_with_the_line_to_paste(
     worker = stage.start_worker(ready=False)
 
     assert worker.exit_code() == 78
-    assert 'TENANTFAIR = {"DEFAULTS": "0.8"}' in worker.said()
+    assert 'TENANTFAIR = {"DEFAULTS": "0.9"}' in worker.said()
 
 
 def test_a_worker_on_an_unmigrated_database_exits_78_with_the_command_to_run(

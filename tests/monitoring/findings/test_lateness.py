@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 from django.core.checks import run_checks
 from django.db import connection
+from django.utils.html import strip_tags
 
 from tenantfair import monitoring, policy, runs
 from tenantfair.conf import get_settings
@@ -262,3 +263,33 @@ def test_the_checks_name_a_target_for_an_unknown_queue(settings):
     settings.TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}
 
     assert ["'slow'" in each.msg for each in run_checks() if each.id == "tenantfair.W006"] == [True]
+
+
+def longest_waits(client):
+    """Return each row's tenant, and whether its cause and its wait are red."""
+    rows = client.get(DASHBOARD_URL).context["waits"]["rows"]
+    return [
+        (strip_tags(row["tenant"]), "workers_full" in row["cause"], "tenantfair-alert" in row["wait"])
+        for row in rows
+    ]
+
+
+def test_longest_waits_begin_with_the_late_queue_and_a_wait_within_its_target_is_not_red(admin_client):
+    worker()
+    due(["acme", *"abcde"], 4, "slow")
+    due(BOTH)
+    due("unwatched", 4.5, "other")
+
+    late_rows, others = [(each, True, True) for each in BOTH], [(each, False, False) for each in "abc"]
+    rows = longest_waits(admin_client)
+    assert (sorted(rows[:2]), rows[2:]) == (late_rows, [("unwatched", True, False), *others])
+
+
+def test_the_advice_to_pause_a_task_also_leads_to_a_cap(admin_client):
+    worker()
+    running([*"abcd"], task_path="shop.imports")
+    due(BOTH)
+
+    (alert,) = banner(admin_client)
+
+    assert "Cap long runs" in alert.detail

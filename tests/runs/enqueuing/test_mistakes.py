@@ -128,3 +128,18 @@ def test_the_statement_begins_with_a_word_that_tracing_can_name_its_span_after()
         for_tenant(tasks.add, "acme").enqueue(1)
 
     assert queries[0]["sql"].split()[0].isalpha()
+
+
+@pytest.mark.parametrize("keyword", ["tenant", "tenant_id", "priority", "queue_name", "run_after"])
+def test_a_keyword_of_using_in_an_enqueue_is_named(keyword):
+    with pytest.raises(TypeError, match=rf"pair\.using\({keyword}=\.\.\.\)\.enqueue"):
+        tasks.pair.enqueue(1, 2, **{keyword: "a"})
+
+
+@task
+def invite(tenant, address): ...
+
+
+def test_a_tasks_own_parameter_named_tenant_gets_no_such_hint():
+    with pytest.raises(TypeError, match=r"'address'$"):
+        invite.enqueue(tenant="a")

@@ -1,6 +1,7 @@
 """Rules about settings that only a starting worker can check."""
 
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from django.db import connections, transaction
@@ -84,3 +85,13 @@ def test_a_worker_warns_of_a_short_lease(settings, caplog, seconds):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "LEASE_SECONDS": seconds}
     run_until_idle()
     assert ("LEASE_SECONDS is" in caplog.text) == (seconds < 15)
+
+
+@pytest.mark.parametrize("inherits", [0, 1])
+def test_threads_that_inherit_their_context_get_a_warning(monkeypatch, caplog, inherits):
+    flags = SimpleNamespace(thread_inherit_context=inherits)
+    monkeypatch.setattr(preflight, "sys", SimpleNamespace(flags=flags))
+
+    run_until_idle()
+
+    assert caplog.text.count("PYTHON_THREAD_INHERIT_CONTEXT=0") == inherits

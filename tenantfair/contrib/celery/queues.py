@@ -1,0 +1,25 @@
+"""Finds the queues that a Celery app names in its settings and tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+from celery import Celery, Task
+
+
+def declared_queues(app: Celery, tasks: Iterable[Task]) -> set[str]:
+    """Return the queues of `task_queues` or else the default one, and those of the routes and the tasks."""
+    conf = app.conf
+    named = [*(conf.task_queues or [conf.task_default_queue]), *_routed_queues(conf.task_routes)]
+    named += [getattr(task, "queue", None) for task in tasks]
+    return {str(getattr(queue, "name", queue)) for queue in named if queue}
+
+
+def _routed_queues(routers: Any) -> Iterator[object]:
+    """Yield the queues in the tables of `task_routes`. A router that is a function is not called."""
+    for router in routers if isinstance(routers, list | tuple) else [routers]:
+        with suppress(TypeError, ValueError):  # it is no table
+            for route in dict(router).values():
+                yield route.get("queue") if isinstance(route, Mapping) else route

@@ -1,0 +1,169 @@
+"""With django-tenants, a new customer's run waits for its schema, and never works in `public`."""
+
+import pytest
+
+from tests.install.projects.project import project_of
+from tests.support.docs_pages import DOCS, blocks
+
+pytestmark = pytest.mark.slow
+
+(RECIPE,) = (each.text for each in blocks(DOCS / "tasks/tenants.md") if "def create_schema" in each.text)
+FILES = {
+    "settings.py": """
+        DATABASES["default"]["ENGINE"] = "django_tenants.postgresql_backend"
+        DATABASE_ROUTERS = ["django_tenants.routers.TenantSyncRouter"]
+        IN_BOTH = ["django.contrib.contenttypes", "django.contrib.auth", "notes"]
+        SHARED_APPS = ["django_tenants", "customers", *IN_BOTH, *INSTALLED_APPS]
+        TENANT_APPS = [*IN_BOTH, "files"]
+        INSTALLED_APPS = [*SHARED_APPS, "files"]
+        TENANT_MODEL, TENANT_DOMAIN_MODEL = "customers.Customer", "customers.Domain"
+        TENANT_LIMIT_SET_CALLS = True
+        TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenantsBackend"}}
+        TENANTFAIR["DEFAULTS"] = "0.9"
+    """,
+    "released.py": 'from settings import *\nTENANTFAIR["DEFAULTS"] = "0.8"',
+    "customers/__init__.py": "",
+    "customers/models.py": """
+        from django_tenants.models import DomainMixin, TenantMixin
+        class Customer(TenantMixin): pass
+        class Domain(DomainMixin): pass
+    """,
+    "customers/tasks.py": RECIPE,
+    "notes/__init__.py": "",
+    "notes/models.py": """
+        from django.db import models
+        class Customers(models.Model):
+            class Meta:
+                managed, db_table = False, "customers_customer"
+    """,
+    "files/__init__.py": "",
+    "files/models.py": """
+        from django.db import models
+        class File(models.Model): pass
+    """,
+    "jobs.py": """
+        from django.contrib.auth.models import User
+        from django.db import connection
+        from tenantfair import task
+
+        @task(takes_context=True)
+        def create_owner(context, name):
+            User.objects.create(username=name, is_superuser=True)
+            return context.attempt
+
+        @task
+        def idle(): ...
+
+        @task
+        def create_own_schema():
+            connection.tenant.create_schema(verbosity=0)
+    """,
+    "scenes.py": """
+        from datetime import timedelta
+        from django.contrib.auth.models import User
+        from django.core.management import call_command
+        from django.db import connection
+        from django.db.models.functions import Now
+        from django.test import override_settings
+        from django.test.utils import CaptureQueriesContext
+        from django_tenants.utils import schema_context
+        import jobs
+        from customers.models import Customer
+        from customers.tasks import sign_up
+        from tenantfair import monitoring, runs
+        from tenantfair.models import Run
+        from tenantfair.monitoring import findings
+        from tenantfair.testing import drain
+        from tenantfair.worker import Worker
+
+        def row_only(name):
+            Customer.objects.bulk_create([Customer(schema_name=name)])
+
+        def migrate(name, *target):
+            call_command("migrate_schemas", *target, schema_name=name, verbosity=0)
+
+        def work():
+            Run.objects.exclude(wake_at=None).update(wake_at=Now())
+            return [type(outcome).__name__ for outcome in drain()]
+
+        def users(schema):
+            with schema_context(schema):
+                return list(User.objects.values_list("username", flat=True))
+
+        def problems():
+            return [each.kind for each in findings.find(monitoring.read(), None, ["task_not_runnable"])]
+
+        def step_by_step():
+            row_only("Acme")
+            run_id = jobs.create_owner.using(tenant="Acme").enqueue("ann").id
+            seen = {"missing": work(), "problems": problems()}
+            Run.objects.filter(run_id=run_id).update(claim_abandons=1000)
+            connection.cursor().execute('CREATE SCHEMA "Acme"')
+            migrate("Acme", "contenttypes")
+            seen |= {"partial": work(), "later problems": problems()}
+            Run.objects.filter(run_id=run_id).update(wake_at=Now() + timedelta(hours=1))
+            seen["said"] = [str(runs.explain(run_id)), str(runs.explain_tenant("Acme"))]
+            migrate("Acme")
+            seen["ready"] = work()
+            run = runs.get(run_id)
+            return seen | {"run": [run.result, run.failures], "users": [users("public"), users("Acme")]}
+
+        def by_the_manual():
+            sign_up("globex")
+            jobs.create_owner.using(tenant="globex").enqueue("bob")
+            Worker(until_idle=True, concurrency=1).run()
+            work()
+            return [users("public"), users("globex")]
+
+        def of_an_existing_tenant():
+            Customer(schema_name="initech").save(verbosity=0)
+            migrate("initech", "files", "zero")
+            migrate("initech", "auth", "0005")
+            counts = []
+            for must_wait in (False, False, True, True):
+                with override_settings(TENANTFAIR={"DEFAULTS": "0.9", "WAIT_FOR_SCHEMA": must_wait}):
+                    jobs.idle.using(tenant="initech").enqueue()
+                    with CaptureQueriesContext(connection) as queries:
+                        assert work() == ["Completed"]
+                counts.append(len(queries))
+            connection.cursor().execute("DROP SCHEMA initech CASCADE; CREATE SCHEMA initech")
+            jobs.idle.using(tenant="initech").enqueue()
+            recreated = work()
+            runs.cancel_many(tenant_id="initech")
+            return [[count - counts[1] for count in counts[2:]], recreated]
+
+        def own_schema():
+            row_only("umbrella")
+            jobs.create_own_schema.using(tenant="umbrella").enqueue()
+            return work()
+    """,
+}
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    with project_of(tmp_path_factory.mktemp("sign_up"), FILES) as project:
+        project.manage("makemigrations", "customers", "notes", "files")
+        project.manage("migrate_schemas", "--shared")
+        yield project
+
+
+def test_a_run_waits_without_a_failure_until_its_schema_has_the_tables(project):
+    seen = project.evaluate("step_by_step")
+
+    assert [seen[step] for step in ("missing", "partial", "ready")] == [["Abandoned"]] * 2 + [["Completed"]]
+    assert (seen["run"], seen["users"]) == ([1, 0], [[], ["ann"]])
+    assert (seen["problems"], seen["later problems"]) == ([], ["task_not_runnable"])
+    assert all("until the tenant's schema has its tables" in sentence for sentence in seen["said"])
+
+
+def test_the_manuals_sign_up_creates_the_schema_in_a_task(project):
+    assert project.evaluate("by_the_manual") == [[], ["bob"]]
+
+
+def test_pending_migrations_hold_up_no_tenant_and_a_ready_schema_costs_no_query(project):
+    assert project.evaluate("of_an_existing_tenant") == [[1, 0], ["Abandoned"]]
+
+
+def test_without_the_setting_a_task_can_create_its_own_schema(project):
+    assert project.evaluate("own_schema", settings="released") == ["Completed"]

@@ -100,9 +100,10 @@ class Call:
     `before` and `after` are (laps, cursor) pairs; `denials` counts the inspections without a grant by
     disposition. The legacy engine walks no ring and reports zeros.
 
-    `exhausted` says that another call would be granted nothing now. `next_in` is then the seconds until a
-    scheduled run is due or a token arrives, if one will. `needs_threads` says that a claim with `ahead`
-    has stopped at a limited queue. With such queues, `before` and `after` are sums of several cursors.
+    `exhausted` says that another call would be granted nothing now. `next_in` is then the seconds from the
+    call's start until a scheduled run is due or a token arrives, if one will. `needs_threads` says that a
+    claim with `ahead` has stopped at a limited queue. With such queues, `before` and `after` are sums of
+    several cursors.
     """
 
     demand: int

@@ -61,6 +61,8 @@ class WorkerConfig:
     began_at: float | None = None
     # Whether the command has other workers.
     has_siblings: bool = False
+    # How many workers the command has, with this one and the reserve.
+    command_size: int = 1
     pool: Pool = "threads"
     # After how many tasks a task process is replaced.
     process_max_tasks: int | None = None

@@ -23,6 +23,7 @@ from tenantfair.runs.attempts.isolating import suspect_orphans
 from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections.own import WorkerConnections
+from tenantfair.worker.fleet import Fleet
 from tenantfair.worker.pool import ThreadPool, ThreadShare
 from tenantfair.worker.settings_sync import Limits
 from tenantfair.worker.startup import preflight
@@ -54,6 +55,7 @@ class DatabaseState:
         self._follow(config.settings.share)
         # Whether this is a lender, and one of its queues has a rate.
         self.shares_rate = False
+        self.fleet = Fleet(config)
         self.limits = Limits(config)
         # The length of the domain's leases, which other workers' settings may decide.
         self.lease_seconds = config.settings.lease_seconds

@@ -26,6 +26,7 @@ SERVER_OPTIONS = {
     "checkpoint_timeout": "30min",
     "random_page_cost": "1.1",
     "jit": "off",
+    "max_connections": "400",
     # It would work for one side during the other side's round.
     "autovacuum": "off",
 }

@@ -9,6 +9,7 @@ import pytest
 from example_project.demo.replay import swf
 from tests.benchmarks import chart, computing, fairness, harness, logs, wide, workers, workloads
 from tests.benchmarks.__main__ import main
+from tests.benchmarks.fleet import idle_workers
 from tests.benchmarks.report import Row, ratio
 from tests.support.releases import LAST_RELEASE
 
@@ -89,7 +90,7 @@ def test_the_figures_of_the_manual_are_measured():
 def test_a_fleet_and_a_request_are_measured_with_their_targets():
     with harness.start(0.005) as bench, bench.scope():
         try:
-            fleet = list(workloads.fleet(bench))
+            fleet = list(idle_workers(bench))
             rows = [*workloads.connections(bench), *workloads.request(bench)]
         except harness.NotRun as reason:
             pytest.skip(str(reason))

@@ -11,6 +11,7 @@ from tests.benchmarks import ageing, logs, workers
 from tests.benchmarks.computing import computing
 from tests.benchmarks.fairness import THREADS
 from tests.benchmarks.figures import figures
+from tests.benchmarks.fleet import fleet, sizing
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.monitoring import by_task, lateness
 from tests.benchmarks.report import Row, ratio
@@ -295,21 +296,6 @@ def reserve(bench):
     yield ratio("PSS of the command", new, "one process", old, "MB", at_most=1.8)
 
 
-def fleet(bench):
-    # One worker for each command.
-    clients = [bench.quick_start(released=each, RESERVE_PROCESS=False) for each in (False, True)]
-    cases = (
-        (f"{workers.FLEET} idle workers", (), 4, 1 + NOISE),
-        ("the last winner is full", ("enqueue_lasting", 1), None, None),
-    )
-    for what, arguments, most_claims, most_wait in cases:
-        sides = (partial(workers.measure_fleet, bench, client, *arguments) for client in clients)
-        (claims, waits), (old_claims, old_waits) = workers.compare(bench, *sides, rounds=2)
-        figure, beside = median(claims), f"{LAST_RELEASE}: {median(old_claims):.1f}"
-        yield Row(f"claims for one enqueue, {what}", figure, f"{figure:.1f}", beside, at_most=most_claims)
-        yield ratio("the same: enqueue to start", waits, LAST_RELEASE, old_waits, at_most=most_wait)
-
-
 def connections(bench):
     new, old = (workers.measure_connections(bench, client) for client in bench.both())
     ours, theirs = (f"{median(samples):g}, at most {max(samples)}" for samples in (new, old))
@@ -401,6 +387,7 @@ _WORKERS = (
     computing,
     reserve,
     fleet,
+    sizing,
     connections,
     limits,
     memory,

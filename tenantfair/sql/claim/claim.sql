@@ -1,5 +1,5 @@
 -- Claims with the domain's lease time and attempts. If the policy row is missing, the fallback values let the function
--- report that.
+-- report that. Without `now`, the function reads the clock once it has its lock.
 --
 -- `own` says that the claim has the transaction to itself. Its commit then does not wait for the disk if `unflushed` is
 -- set, if nothing was granted, or if another claim held the lock, because the claims behind it would wait too.
@@ -53,11 +53,12 @@ SELECT
     claimed.cursor_before,
     claimed.laps_after,
     claimed.cursor_after,
-    extract(epoch FROM claimed.eligible_at - at.now)::float8 AS next_in,
+    extract(epoch FROM claimed.eligible_at - at.began)::float8 AS next_in,
     at.contended
 FROM (
     SELECT
-        coalesce(%(now)s::timestamptz, clock_timestamp()) AS now,
+        -- `next_in` counts from here, because the caller doesn't know how long the claim waited for its lock.
+        coalesce(%(now)s::timestamptz, clock_timestamp()) AS began,
         -- Takes the claim's advisory lock early if it is free.
         %(own)s::boolean AND NOT pg_try_advisory_xact_lock(
             8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint
@@ -76,8 +77,8 @@ FROM (
     ) AS policy ON true
 ) AS at
 CROSS JOIN LATERAL tenantfair_claim_queues(
-    at.now,
-    at.now - make_interval(secs => coalesce(at.lease_seconds, 60)),
+    %(now)s::timestamptz,
+    %(now)s::timestamptz - make_interval(secs => coalesce(at.lease_seconds, 60)),
     %(demand)s::integer,
     coalesce(at.max_attempts, 5),
     %(preference)s::text,

@@ -58,7 +58,8 @@ CREATE OR REPLACE FUNCTION tenantfair_claim(
 AS $tenantfair_claim$
 BEGIN
     RETURN QUERY SELECT * FROM tenantfair_claim_queues(
-        p_now, p_expired_before, p_demand, p_max_attempts, p_preference, p_trace, NULL, 0
+        -- The caller must pass a time, so null is refused like any other that is not finite.
+        coalesce(p_now, 'infinity'), p_expired_before, p_demand, p_max_attempts, p_preference, p_trace, NULL, 0
     );
 END
 $tenantfair_claim$;

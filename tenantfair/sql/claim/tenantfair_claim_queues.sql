@@ -1,5 +1,8 @@
 -- Claims for some queues (null: all), and keeps p_reserve of the demand from borrowers.
 -- This is the entry point: it checks the arguments, takes the policy lock and starts tenantfair_walk.
+--
+-- If both times are null, it reads the clock once it has the lock, so that it sees the runs that were enqueued while it
+-- waited. Leases then expire after the policy's lease time.
 CREATE OR REPLACE FUNCTION tenantfair_claim_queues(
     p_now            timestamptz,
     p_expired_before timestamptz,
@@ -24,13 +27,15 @@ CREATE OR REPLACE FUNCTION tenantfair_claim_queues(
 AS $tenantfair_claim_queues$
 DECLARE
     c_timeout CONSTANT text := current_setting('lock_timeout');
+    c_reads_clock CONSTANT boolean := p_now IS NULL AND p_expired_before IS NULL;
     v_call    tenantfair_claim_row;
     v_locked  record;
     v_request tenantfair_request;
     v_setting text;
 BEGIN
     IF (
-        isfinite(p_now) AND p_expired_before <= p_now AND p_demand > 0 AND p_max_attempts > 0 AND p_reserve >= 0
+        (c_reads_clock OR isfinite(p_now) AND p_expired_before <= p_now)
+        AND p_demand > 0 AND p_max_attempts > 0 AND p_reserve >= 0
         AND p_trace IS NOT NULL AND coalesce(p_preference, 'ready') IN ('ready', 'expired')
     ) IS NOT TRUE THEN
         RAISE EXCEPTION 'tenantfair_claim needs a finite now, a cutoff not after it, positive demand and attempts, '
@@ -55,6 +60,10 @@ BEGIN
     v_call.demand := p_demand;
     v_call.outcome_count := 0;
     IF v_locked.refusal IS NULL THEN
+        IF c_reads_clock THEN
+            p_now := clock_timestamp();
+            p_expired_before := p_now - make_interval(secs => (v_locked.policy).lease_seconds);
+        END IF;
         v_call.row_kind := 'call';
         v_call.inspections := 0;
         v_call.denials :=

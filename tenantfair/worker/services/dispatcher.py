@@ -5,13 +5,7 @@ nothing is left, or locks block a whole lap. For 250 ms after a filled call it s
 up to 2 ms for threads whose outcomes are being stored, so that one call serves them all. While runs are
 short it asks for more, as `ClaimAhead` allows. The thread whose task ends then launches the next lease.
 
-Then it sleeps for the poll interval, less its jitter, or until the next scheduled run or token is due. A
-freed thread or a notification ends the sleep, and any number of them during a poll cause one more poll. After
-a failure it backs off, for the poll interval at most.
-
-A notification causes two polls, because its sender keeps silent about the next few commits. The first skips
-the idle check if the previous notification brought this worker something. A worker that has lost a race
-for work delays the first by up to 20 ms, until it is granted something again (decision 0022).
+Then it sleeps until its `PollSchedule` says. Any number of requests during a poll cause one more poll.
 """
 
 from __future__ import annotations
@@ -29,7 +23,7 @@ from django.db import Error
 
 from tenantfair import claim, metrics
 from tenantfair.claim.records import ClaimBatch, Preference
-from tenantfair.db import sqlstates, wakeups
+from tenantfair.db import sqlstates
 from tenantfair.exceptions import (
     ClaimUnavailable,
     ConfigurationError,
@@ -38,7 +32,6 @@ from tenantfair.exceptions import (
     TenantFairError,
 )
 from tenantfair.execution.poisoned import report_poisoned
-from tenantfair.jitter import jittered
 from tenantfair.metrics import by_task
 from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
@@ -49,20 +42,16 @@ from tenantfair.worker.config import logger
 from tenantfair.worker.connections.availability import DISPATCHER, read_only_error
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.polling import MORE_SECONDS, STEP_SECONDS, PollSchedule, Standing
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.executor import Executor
-from tenantfair.worker.system.reserve_board import ReserveState
-from tenantfair.worker.waiting import backoff, is_logged
+from tenantfair.worker.system.reserve_board import LENDERS_PATIENCE, ReserveState
+from tenantfair.worker.waiting import is_logged
 
 # The rows of a claim must fit into the socket's buffer; see payload_budget.sql.
 _LARGEST_DEMAND: Final = 64
 _GATHER_SECONDS: Final = 0.002
-# How long after a filled call more work is expected.
-_MORE_SECONDS: Final = 0.25
-# How long a busy worker leaves new work to the command's other workers. So none may hesitate for longer.
-_SPREAD_SECONDS: Final = 0.02
-_LONGEST_BACKOFF: Final = 10.0
 # How often a sleeping dispatcher updates its health time.
 _BEAT_SECONDS: Final = 5.0
 _ALARM_SECONDS: Final = 5.0
@@ -94,19 +83,9 @@ class Dispatcher(Service):
         self._ahead = context.ahead
         completer.on_free_thread = self._start_waiting
         self._availability = context.availability
-        # When the next poll may begin if one is requested, and when it begins anyway.
-        self._earliest = self._latest = 0.0
-        # What the last call says about the next: until when more work is expected, when the next scheduled
-        # run or token is due, and which class of work a claim of one run prefers.
-        self._more_until = 0.0
-        self._due_at = math.inf
+        self._schedule = PollSchedule(self.config.interval)
+        # Which class of work a claim of one run prefers.
         self._preference: Preference = "ready"
-        # Whether this poll follows a notification, whether the last such poll was granted something, and when
-        # the next poll for a notification is due.
-        self._is_notified = self._was_notified_of_work = False
-        self._again_at = math.inf
-        # How long this worker leaves a notification to the others.
-        self._hesitation = 0.0
         # Whether the demand is that of `ClaimAhead`, and how much of it may go to tenants above their share.
         self._is_ahead = False
         self._lendable = 0
@@ -123,7 +102,7 @@ class Dispatcher(Service):
         self.has_started_tasks = False
 
     def _wait(self) -> bool:
-        wakeup = self._wakeup
+        wakeup, schedule = self._wakeup, self._schedule
         with wakeup.changed:
             while not wakeup.is_stopped:
                 now = time.monotonic()
@@ -131,11 +110,11 @@ class Dispatcher(Service):
                     # No query is pending and the last one succeeded, so the dispatcher is healthy.
                     self.answered_at = now
                 if wakeup.notified_at is not None:
-                    self._again_at = min(self._again_at, wakeup.notified_at + self._hesitation)
-                requested_at = now if wakeup.is_requested or self._has_reserve_moved() else self._again_at
-                due = min(max(requested_at, self._earliest), self._latest)
+                    schedule.note_notification(wakeup.notified_at, self._standing())
+                due = schedule.next_at(now, is_requested=wakeup.is_requested or self._has_reserve_moved())
                 if now >= due:
-                    self._take_requests(now)
+                    schedule.take_requests(now, wakeup.notified_at)
+                    wakeup.is_requested, wakeup.notified_at = False, None
                     return True
                 wakeup.changed.wait(min(due - now, _BOARD_SECONDS if self._board else _BEAT_SECONDS))
             return False
@@ -147,15 +126,9 @@ class Dispatcher(Service):
         state = self._board.read()
         return state.is_idle > self._seen.is_idle or state.stored_at != self._seen.stored_at
 
-    def _take_requests(self, now: float) -> None:
-        """Let the poll that begins `now` answer all requests so far."""
-        wakeup = self._wakeup
-        self._is_notified = wakeup.notified_at is not None
-        if wakeup.notified_at is not None:
-            self._again_at = wakeup.notified_at + wakeups.SPACING_SECONDS
-        if now >= self._again_at:
-            self._again_at = math.inf
-        wakeup.is_requested, wakeup.notified_at = False, None
+    def _standing(self) -> Standing:
+        pool = self._threads.pool
+        return Standing(self.context.state.fleet.rivals(time.monotonic()), 1 - pool.idle / pool.size)
 
     def _step(self) -> None:
         try:
@@ -170,7 +143,7 @@ class Dispatcher(Service):
         except Error as error:
             self._on_database_error(error)
         else:
-            self._latest = min(self._latest, self._threads.retry_at)
+            self._schedule.latest = min(self._schedule.latest, self._threads.retry_at)
             if was_answered:
                 self._failures = 0
                 self._refused_since = None
@@ -187,8 +160,8 @@ class Dispatcher(Service):
 
     def _poll(self) -> bool:
         """Claim for the free threads, and return whether the database was asked anything."""
-        context = self.context
-        self._schedule_next_poll()
+        context, schedule = self.context, self._schedule
+        schedule.restart(time.monotonic())
         if was_in_doubt := self._availability.in_doubt:
             self._availability.verify(context.leases.tokens(), context.leases.lease_seconds)
             self._executor.discard_sessions()
@@ -200,19 +173,18 @@ class Dispatcher(Service):
         if self._reserve() == 0:
             return was_in_doubt
         metrics.increment("tenantfair_worker_events_total", event="poll")
-        was_granted = self._claim_a_lap(check_first=not (self._is_notified and self._was_notified_of_work))
-        if self._is_notified:
-            self._was_notified_of_work = was_granted
+        was_granted = self._claim_a_lap(check_first=schedule.checks_first)
         self._threads.release()
         if not was_granted and not self._threads.is_waiting:
             self._availability.require_writable()
             metrics.increment("tenantfair_worker_events_total", event="idle")
-            self._schedule_next_poll()
+            schedule.restart(time.monotonic())
             has_more = self._wakeup.is_requested or self._wakeup.notified_at or self._threads.wants_loan
             if may_end and not has_more and self._availability.allows_claims:
                 context.state.idle_at = began
                 context.databases.stop_if_all_idle()
-        self._latest = min(self._latest, self._due_at)
+        patience = LENDERS_PATIENCE if context.state.shares_rate else math.inf
+        schedule.end_poll(self._standing(), was_granted=was_granted, patience=patience)
         return True
 
     def _reserve(self) -> int:
@@ -223,7 +195,7 @@ class Dispatcher(Service):
             self._seen = self._board.read()
         elif (board := self.config.board) and board.is_lenders_turn(self.config.using, time.monotonic()):
             # The reserve passes borrowers, so it would take their turns at the rate.
-            self._latest = self._due_at = time.monotonic() + _TOKEN_SECONDS
+            self._schedule.try_again_at(time.monotonic() + _TOKEN_SECONDS)
             most = 0
         if self._is_spreading():
             most = min(most, 1 + threads.running // 2)
@@ -236,13 +208,13 @@ class Dispatcher(Service):
     def _is_spreading(self) -> bool:
         """Return whether to claim in small steps, so that one process does not take all the long runs."""
         has_equals = self.config.has_siblings and self.config.part != "reserve"
-        return has_equals and time.monotonic() - self._threads.pool.last_end > _MORE_SECONDS
+        return has_equals and time.monotonic() - self._threads.pool.last_end > MORE_SECONDS
 
     def _gather_and_reserve(self) -> int:
         """Reserve threads. While more work is expected, first wait for those that are about to be free."""
         if self._is_spreading() and self._threads.running and self._threads.free:
-            time.sleep(_SPREAD_SECONDS)
-        deadline = min(self._more_until, time.monotonic() + _GATHER_SECONDS)
+            time.sleep(STEP_SECONDS)
+        deadline = min(self._schedule.more_until, time.monotonic() + _GATHER_SECONDS)
         with self._wakeup.changed:
             while (
                 not self.is_stopping
@@ -291,13 +263,13 @@ class Dispatcher(Service):
         With `check_first`, the batch is None if the idle check finds no work. The check is skipped while
         more work is expected anyway.
         """
-        config = self.config
+        config, schedule = self.config, self._schedule
         with _turns[config.using], self.context.connections.deadline(DISPATCHER):
             asked_at = time.monotonic()
-            if is_checked := check_first and asked_at >= self._more_until:
+            if is_checked := check_first and asked_at >= schedule.more_until:
                 seconds = claim.next_claim_in(queues=config.queues, using=config.using)
                 if seconds != 0:
-                    self._expect_work_in(seconds, time.monotonic())
+                    schedule.expect_work_in(seconds, time.monotonic())
                     return None, asked_at
                 asked_at = time.monotonic()
             batch = claim.claim_due(
@@ -311,21 +283,20 @@ class Dispatcher(Service):
         self._needs_threads = batch.call.needs_threads
         if demand == 1:
             self._preference = "expired" if self._preference == "ready" else "ready"
-        # The claim reads the clock first. A rate can lose all the time by which a poll is late.
-        self._expect_work_in(batch.call.next_in, asked_at)
-        self._threads.wants_loan = self._lendable <= batch.call.outcomes < demand
-        if batch.call.outcomes:
-            self._hesitation = 0.0
-        elif is_checked and batch.call.exhausted and not (batch.call.inspections or self._threads.wants_loan):
-            # Another worker has taken the work that the check saw.
-            self._hesitation = jittered(_SPREAD_SECONDS, spread=1)
-        is_filled = batch.call.outcomes >= (self._lendable or demand)
-        self._more_until = time.monotonic() + _MORE_SECONDS if is_filled else 0.0
+        call, threads = batch.call, self._threads
+        schedule.expect_work_in(call.next_in, asked_at)
+        threads.wants_loan = self._lendable <= call.outcomes < demand
+        schedule.note_claim(
+            time.monotonic(),
+            was_granted=call.outcomes > 0,
+            is_filled=call.outcomes >= (self._lendable or demand),
+            has_lost=is_checked and call.exhausted and not (call.inspections or threads.wants_loan),
+        )
         return batch, asked_at
 
     def _announce_token(self, asked_at: float) -> None:
         if (board := self._threads.board) and self.context.state.shares_rate:
-            due_at = self._due_at if self._threads.can_lend else math.inf
+            due_at = self._schedule.due_at if self._threads.can_lend else math.inf
             board.expect_token(self.config.using, due_at, asked_at=asked_at)
 
     def _clear_lanes(self, batch: ClaimBatch) -> None:
@@ -338,14 +309,6 @@ class Dispatcher(Service):
         # Such a worker has no maintenance while it claims.
         with self.context.connections.deadline(DISPATCHER):
             aside.finish(islice(aside.set_aside_behind(self.context.database, state.paused_lanes), 1))
-
-    def _expect_work_in(self, seconds: float | None, since: float) -> None:
-        self._due_at = math.inf if seconds is None else since + seconds
-
-    def _schedule_next_poll(self) -> None:
-        """Poll again within the interval, or earlier on request."""
-        self._earliest = 0.0
-        self._latest = time.monotonic() + jittered(self.config.interval)
 
     # Starting
 
@@ -427,10 +390,8 @@ class Dispatcher(Service):
     # Failures
 
     def _back_off(self) -> None:
-        """Wait longer after each failure in a row, up to the interval. Requests do not shorten the wait."""
         self._failures += 1
-        pause = backoff(self._failures, longest=min(self.config.interval, _LONGEST_BACKOFF))
-        self._earliest = self._latest = time.monotonic() + pause
+        self._schedule.back_off(time.monotonic(), self._failures)
 
     def _on_error(self, error: Exception) -> None:
         self.is_failing = True
@@ -458,6 +419,8 @@ class Dispatcher(Service):
         if now - self._refused_since > _ALARM_SECONDS and not self._is_alarmed:
             self._is_alarmed = self.is_failing = True
             message = "Claims have been refused for more than %d s: %s"
+            if refusal.reason == "lock_contention":
+                message += ". The database's claims are saturated, or a session holds the policy"
             self.log.error("claims_refused", message, _ALARM_SECONDS, refusal.reason)
         self._back_off()
 

@@ -123,7 +123,8 @@ class Maintenance(Service):
         self._may_fire_rows: bool | None = None
         self._may_survey: bool | None = None
         self._survey_at = time.monotonic() + jittered(_SURVEY_DELAY)
-        self._sweep_at = -math.inf
+        self._swept_at = -math.inf
+        self._sweep_jitter = 1.0
         self._sweep_after = 0
         # What the last look has found.
         self._found: Mapping[str, Any] = _NOT_LOOKED
@@ -149,7 +150,9 @@ class Maintenance(Service):
         if self.config.until_idle:
             self._step_until_idle()
             return
-        longest = jittered(min(self.config.interval, _LONGEST_PAUSE))
+        # In a fleet, the oldest worker's looks serve all.
+        is_deputy = self.context.state.fleet.deputies(time.monotonic()) > 0
+        longest = jittered(_LONGEST_PAUSE if is_deputy else min(self.config.interval, _LONGEST_PAUSE))
         if self.context.state.misfit is not None:
             self._next_step_in = longest
             return
@@ -266,10 +269,15 @@ class Maintenance(Service):
         return self._rows.fire(self._began_at) if self._may_fire_rows else math.inf
 
     def _sweep(self) -> None:
-        """Sweep the next stretch of the ring, at most every five seconds."""
-        if time.monotonic() < self._sweep_at:
+        """Sweep the next stretch of the ring, at most every five seconds.
+
+        In a fleet only the oldest worker does so. The others together sweep as often, in case it does not.
+        """
+        now = time.monotonic()
+        turns = max(self.context.state.fleet.deputies(now) * self._sweep_jitter, 1)
+        if now < self._swept_at + _SWEEP_SECONDS * turns:
             return
-        self._sweep_at = time.monotonic() + _SWEEP_SECONDS
+        self._swept_at, self._sweep_jitter = now, jittered(1.0)
         self._sweep_after, woken = claim.sweep(self._sweep_after, using=self.config.using)
         if woken:
             self.log.warning("wakeups_lost", "The sweep woke %d parked tenants that had work", woken)

@@ -1,7 +1,7 @@
 """Writes the worker's row, its activity and its tasks' progress, and reads requests to drain (decision 0040).
 
-At each beat it also looks for migrations and for other workers' settings. No claim or heartbeat waits for it,
-and its failures do not affect the worker's health.
+At each beat it also looks for migrations, other workers and their settings. No claim or heartbeat waits for
+it, and its failures do not affect the worker's health.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from tenantfair.monitoring.findings import connections
 from tenantfair.policy.boot import settings_digest
 from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.worker.context import Context
+from tenantfair.worker.fleet import read_peers
 from tenantfair.worker.progress import ProgressWriter
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.services.listener import Listener
@@ -97,6 +98,8 @@ class Reporter(Service):
         if is_beat:
             self._beat_at = now + jittered(_BEAT_SECONDS)
             self._attempt(self._write_row)
+            if self._write_row not in self._failing:
+                self._attempt(self._read_peers)
             self._activity.seal()
             self._attempt(self._store_activity)
             self._attempt(self._watch)
@@ -158,6 +161,9 @@ class Reporter(Service):
             # Not `add()`: a signal that follows the request must not count as the second one.
             self.context.databases.requests.pass_on(1)
         self._written = status
+
+    def _read_peers(self) -> None:
+        self.context.state.fleet.peers = read_peers(self.context.database, self._id, time.monotonic())
 
     def _delete_row(self) -> None:
         workers.delete(self._id, using=self.config.using)

@@ -23,10 +23,11 @@ class Place(NamedTuple):
 
 def part_of(whole: WorkerConfig, place: Place) -> WorkerConfig:
     """Return the options of the worker at `place`: `whole` itself, if the reserve gets no process."""
+    processes = place.processes or 1
     kept = whole.reserve_under(whole.settings.share)
     if place.is_reserve:
         # After a reload there may be no reserve. The supervisor then ends this worker.
-        threads = max(kept, 1) * (place.processes or 1)
+        threads = max(kept, 1) * processes
         own = preflight.limit_to_pools(replace(whole, concurrency=threads))
         own = replace(own, part="reserve", reserve=own.concurrency)
     elif (
@@ -38,5 +39,5 @@ def part_of(whole: WorkerConfig, place: Place) -> WorkerConfig:
     ):
         own = replace(whole, part="lender", concurrency=whole.concurrency - kept, reserve=0)
     else:
-        return whole
-    return replace(own, board=ReserveBoard(place.board, whole.aliases))
+        return replace(whole, command_size=processes)
+    return replace(own, command_size=processes + 1, board=ReserveBoard(place.board, whole.aliases))

@@ -17,6 +17,8 @@ _NUMBER_BYTES: Final = 8
 # From how long before a token is due, and until how long after, the reserve waits for a lender's claim.
 _EARLY_SECONDS: Final = 0.005
 _LATE_SECONDS: Final = 0.25
+# The longest that a lender leaves a token to other commands. Its reserve must still be waiting afterwards.
+LENDERS_PATIENCE: Final = 0.2
 
 
 class ReserveState(NamedTuple):

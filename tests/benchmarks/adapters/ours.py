@@ -508,6 +508,33 @@ def enqueue_quiet(tenant):
     for_tenant(noop, tenant).enqueue(time.time())
 
 
+def enqueue_busy(tenants, number, shortest, longest):
+    """Share a backlog of sleeping tasks among the tenants."""
+    runs.enqueue_many(
+        runs.NewRun(task=sleeping, args=[_random.uniform(shortest, longest)], tenant_id=f"busy{n % tenants}")
+        for n in range(number)
+    )
+
+
+def enqueue_mails(seconds, rate):
+    """Let quiet tenants send no-ops at random times. Return how many."""
+    times = sorted(_random.uniform(0, seconds) for _ in range(round(seconds * rate)))
+    began = time.monotonic()
+    for moment in times:
+        time.sleep(max(began + moment - time.monotonic(), 0))
+        enqueue_quiet(f"quiet{next(_numbers) % 50}")
+    return len(times)
+
+
+def enqueue_throttled(number, rate):
+    policy.configure("throttled", rate=f"{rate}/s")
+    runs.enqueue_many([runs.NewRun(task=noop, tenant_id="throttled")] * number)
+
+
+def enqueue_long(gate):
+    for_tenant(holding, "t0").enqueue(gate)
+
+
 def enqueue_same(tenant):
     for_tenant(sleeping, tenant).enqueue(1, time.time())
 

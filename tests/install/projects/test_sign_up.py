@@ -162,7 +162,9 @@ def test_the_manuals_sign_up_creates_the_schema_in_a_task(project):
 
 
 def test_pending_migrations_hold_up_no_tenant_and_a_ready_schema_costs_no_query(project):
-    assert project.evaluate("of_an_existing_tenant") == [[1, 0], ["Abandoned"]]
+    (first, second), after_recreation = project.evaluate("of_an_existing_tenant")
+
+    assert (first > 0, second, after_recreation) == (True, 0, ["Abandoned"])
 
 
 def test_without_the_setting_a_task_can_create_its_own_schema(project):

@@ -29,7 +29,7 @@ def stepped(service):
 
 
 def polls():
-    return [stepped(DispatcherRig(threads=1, interval=1).dispatcher)._latest]
+    return [stepped(DispatcherRig(threads=1, interval=1).dispatcher)._schedule.latest]
 
 
 def heartbeats():

@@ -27,7 +27,7 @@ _CLAIMS = (
 )
 _STARTS = "SELECT count(started_at) FROM tenantfair_run"
 _BUSY = "SELECT count(*) FROM tenantfair_run WHERE claim_token IS NOT NULL AND scope_key LIKE 'busy%'"
-_WORKERS = "SELECT count(*) FROM tenantfair_workerstatus WHERE is_listening"
+WORKERS = "SELECT count(*) FROM tenantfair_workerstatus WHERE is_listening"
 
 
 class Result(NamedTuple):
@@ -50,11 +50,12 @@ class Fleet:
     def value(self, query):
         return int(self.connection.execute(query).fetchone()[0])
 
-    def until(self, query, expected):
+    def until(self, query, expected, meanwhile=lambda: None):
         deadline = time.monotonic() + _PATIENCE_SECONDS
         while (found := self.value(query)) != expected:
             if time.monotonic() > deadline:
                 raise self.commands[0].failure(f"has {found} instead of {expected}: {query}")
+            meanwhile()
             time.sleep(0.5)
 
     def mails(self):
@@ -126,7 +127,7 @@ def started(bench, commands, *flags, released=False, **settings):
             for number, command in enumerate(running.commands):
                 command.send("work", None, f"--worker-id=c{number}", *flags)
             # Only where threads are shared does a command have a process for its reserve.
-            running.until(_WORKERS, commands * (1 if settings.get("SHARE") == "starts" else 2))
+            running.until(WORKERS, commands * (1 if settings.get("SHARE") == "starts" else 2))
             # A warm-up, which lasts until the workers have read the reports again.
             client.enqueue_mails(_REPORT_SECONDS * min(bench.scale, 1) + 1, MAILS_A_SECOND)
             time.sleep(_STATISTICS_SECONDS)

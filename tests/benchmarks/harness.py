@@ -99,9 +99,23 @@ class Client:
         self._log.seek(0)
         return RuntimeError(f"The client of {self.command[-1]} {what}:\n{self._log.read()[-4000:]}")
 
+    def drain(self):
+        """Stop a worker as a deployment does, and return its exit code."""
+        self._process.terminate()
+        return self._process.wait()
+
+    def kill(self):
+        """End the process and its descendants at once, as if their host had failed."""
+        tree = self._tree()
+        for act in (psutil.Process.suspend, psutil.Process.kill):
+            for process in tree:
+                with suppress(psutil.NoSuchProcess):
+                    act(process)
+        self._process.wait()
+
     def close(self):
         with self._process, self._log:
-            tree = self._tree()
+            tree = self._tree() if self._process.poll() is None else []
             self._process.terminate()
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(5)
@@ -186,9 +200,10 @@ class WorkloadEnvironment:
         """Return a client with the Celery of this environment, so that every broker gets the same version."""
         return self._client(sys.executable, adapter, BENCH_BROKER=broker, BENCH_DEFAULTS="1")
 
-    def beside(self, client):
-        """Return one more process like `client`, on the same database."""
-        other = Client(client.command, client.environment)
+    def beside(self, client, *, released=False):
+        """Return one more process like `client` on the same database, or one with the last release."""
+        older = {"PYTHONPATH": f"{self._released()}{os.pathsep}{ROOT}"} if released else {}
+        other = Client(client.command, client.environment | older)
         self.cleanup.callback(other.close)
         return other
 

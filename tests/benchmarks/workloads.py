@@ -12,6 +12,7 @@ from tests.benchmarks.computing import computing
 from tests.benchmarks.fairness import THREADS
 from tests.benchmarks.figures import figures
 from tests.benchmarks.fleet import fleet, sizing
+from tests.benchmarks.fleet_changes import changes
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.monitoring import by_task, lateness
 from tests.benchmarks.report import Row, ratio
@@ -137,7 +138,7 @@ def busy(bench):
     yield _time_row("a worker's claim beside 1 busy tenant", *times[:2])
     for tenants, new, old, target in zip(sizes[1:], times[2::2], times[3::2], (2.5, None), strict=True):
         what = f"a worker's claim among {tenants:,} busy tenants"
-        yield _time_row(what, new, old)
+        yield ratio(what, new, LAST_RELEASE, old, at_most=0.7)
         yield ratio(what, new, "1 busy tenant", times[0], at_most=target)
 
 
@@ -388,6 +389,7 @@ _WORKERS = (
     reserve,
     fleet,
     sizing,
+    changes,
     connections,
     limits,
     memory,

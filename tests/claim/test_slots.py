@@ -100,7 +100,7 @@ def test_a_claim_calls_no_function_for_each_borrower(domain):
     make_busy(domain, 3)
     among_few = calls_of_a_claim(domain, 11, reserve=10)
     make_busy(domain, 30)
-    assert among_few["tenantfair_plan_loans"] == 1
+    assert among_few["tenantfair_rank_loans"] == 1
     assert calls_of_a_claim(domain, 11, reserve=10) == among_few
 
 
@@ -109,3 +109,23 @@ def test_a_claim_makes_no_plan_that_must_be_empty(domain):
     domain.queued("quiet")
     calls = calls_of_a_claim(domain, 11, reserve=10)
     assert (calls["tenantfair_plan_turns"], calls["tenantfair_plan_loans"]) == (1, 0)
+
+
+def test_a_claim_that_only_lends_reads_the_ring_once(domain):
+    make_busy(domain, 3)
+    calls = calls_of_a_claim(domain, 11, reserve=10)
+    assert (calls["tenantfair_untidy_positions"], calls["tenantfair_plan_loans"]) == (0, 0)
+    assert calls["tenantfair_lease_runs"] == 1
+
+
+def test_a_borrowers_nudges_are_tidied_although_it_gets_no_visit(domain):
+    make_busy(domain, 1)
+    session = domain.session()
+    session.execute(
+        "INSERT INTO tenantfair_nudge (ring_position, scope_key)"
+        " SELECT ring_position, scope_key FROM tenantfair_schedule, generate_series(1, 64)"
+    )
+
+    session.execute("SELECT tenantfair_claim_queues(%s, %s, 1, 5, NULL, false, NULL, 1)", [at(0), at(-60)])
+
+    assert session.execute("SELECT count(*) FROM tenantfair_nudge").fetchone() == (1,)

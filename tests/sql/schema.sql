@@ -709,6 +709,11 @@ CREATE FUNCTION tenantfair_allowance(p_paused boolean,
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_are_tidy(p_borrowers tenantfair_visit[])
+    RETURNS boolean
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_aside_at(p_task text)
     RETURNS timestamp with time zone
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
@@ -1134,6 +1139,11 @@ CREATE FUNCTION tenantfair_insert_stage(p_batch tenantfair_batch,
     RETURNS record
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
     SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_is_borrower(p_running integer, p_weight integer)
+    RETURNS boolean
+    LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_is_covered(p_absorbed bigint)
@@ -1626,6 +1636,15 @@ CREATE FUNCTION tenantfair_queues_changed()
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_rank_loans(p_borrowers tenantfair_visit[],
+        p_demand integer,
+        p_limit integer,
+        p_excluded bigint[],
+        p_request tenantfair_request)
+    RETURNS tenantfair_plan
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_rate_is_well_formed(p_rate text, p_micros bigint, p_burst integer)
     RETURNS boolean
     LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
@@ -1980,6 +1999,11 @@ CREATE FUNCTION tenantfair_walk_sets(p_request tenantfair_request,
 CREATE FUNCTION tenantfair_with_queue(p_queues jsonb, p_queue text)
     RETURNS jsonb
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_without_borrowers(p_visits tenantfair_visit[])
+    RETURNS tenantfair_visit[]
+    LANGUAGE plpgsql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_work(p_scope text,

@@ -52,7 +52,7 @@ def idle_worker():
     def note_wait(dispatcher):
         with (wakeup := dispatcher._wakeup).changed:
             is_asked = wakeup.is_requested or wakeup.notified_at is not None
-            if wakeup in asked and not is_asked and dispatcher._again_at == math.inf:
+            if wakeup in asked and not is_asked and dispatcher._schedule.again_at == math.inf:
                 is_idle.set()
         return wait(dispatcher)
 
@@ -95,7 +95,7 @@ def test_work_that_is_held_back_sets_no_timer(hold):
 
     dispatcher._step_safely()
 
-    assert dispatcher._due_at == float("inf")
+    assert dispatcher._schedule.due_at == float("inf")
 
 
 def fill_the_cap():

@@ -37,6 +37,8 @@ DECLARE
     v_is_empty boolean;
     -- Whether the last plan has brought every waiting tenant up to its share.
     v_all_borrow boolean;
+    -- The borrowers that an empty plan of turns has read, while nothing has changed since.
+    v_borrowers tenantfair_visit[];
     v_count   integer;
     v_done    boolean;
 BEGIN
@@ -75,12 +77,21 @@ BEGIN
             -- This plan would be empty, and making it would read every borrower.
             v_plan := NULL;
             v_all_borrow := false;
+        ELSIF v_lends AND v_borrowers IS NOT NULL THEN
+            v_plan := tenantfair_rank_loans(v_borrowers, v_demand - p_reserve, v_grants, v_refused, p_request);
+            v_borrowers := NULL;
         ELSIF v_lends THEN
             v_plan := tenantfair_plan_loans(v_demand - p_reserve, v_grants, v_refused, p_request);
         ELSE
             -- Plan as many positions as the demand. After a visit without a grant, plan as many as the budget allows.
             v_count := least(CASE WHEN v_refused = '{}' THEN v_demand END, v_grants, p_policy.scan_budget - v_call.inspections);
-            v_plan := tenantfair_plan_turns(v_cursor, v_demand, v_count, p_policy.share, p_request);
+            v_plan := tenantfair_plan_turns(
+                v_cursor, v_demand, v_count,
+                CASE WHEN p_policy.share = 'slots' AND v_demand > p_reserve THEN 'loans' ELSE p_policy.share END, p_request
+            );
+            IF v_plan.shares IS NULL AND p_policy.share = 'slots' AND tenantfair_are_tidy(v_plan.visits) THEN
+                v_borrowers := v_plan.visits;
+            END IF;
         END IF;
 
         v_done := v_plan.shares IS NULL;
@@ -131,7 +142,7 @@ BEGIN
             v_done := v_plan.is_whole IS TRUE AND v_count = 0 AND v_ended.has_moved IS NOT TRUE;
         END IF;
 
-        IF v_done AND NOT v_lends AND p_policy.share = 'slots' THEN
+        IF v_done AND NOT v_lends AND p_policy.share = 'slots' AND v_borrowers IS NULL THEN
             v_untidy := tenantfair_untidy_positions();
             IF v_untidy <> '{}' THEN
                 v_parked := true;

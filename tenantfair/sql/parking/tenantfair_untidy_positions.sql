@@ -31,3 +31,29 @@ BEGIN
     );
 END
 $tenantfair_untidy_positions$;
+
+-- Whether tenantfair_untidy_positions would surely find nothing, if p_borrowers are the whole walk. That is so if each
+-- has fewer than 64 nudges, all its own. It reads only those nudges.
+CREATE OR REPLACE FUNCTION tenantfair_are_tidy(p_borrowers tenantfair_visit[])
+    RETURNS boolean
+    LANGUAGE plpgsql
+    STABLE
+AS $tenantfair_are_tidy$
+DECLARE
+    c_eras CONSTANT bigint[] := tenantfair_eras();
+BEGIN
+    -- A walk that passes over some borrowers has not read them all.
+    RETURN coalesce(current_setting('tenantfair.passed', true), '') = '' AND NOT EXISTS (
+        SELECT FROM unnest(p_borrowers) AS borrower
+        CROSS JOIN LATERAL (
+            SELECT ARRAY (
+                SELECT scope_key FROM tenantfair_nudge
+                WHERE era = ANY (c_eras) AND num_nulls(era) = 0 AND ring_position = borrower.ring_position
+                LIMIT 64
+            )
+            OFFSET 0
+        ) AS named (scopes)
+        WHERE borrower.partition IS NULL OR cardinality(named.scopes) = 64 OR borrower.scope_key <> ANY (named.scopes)
+    );
+END
+$tenantfair_are_tidy$;

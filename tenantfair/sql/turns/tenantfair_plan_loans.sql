@@ -1,13 +1,27 @@
--- Plans loans: each further start goes to the borrower with the fewest live claims per weight, and among equals to
--- the one whose last loan is the oldest. Loans do not move the cursor.
+-- Reads the borrowers, and plans their loans. Loans do not move the cursor.
 CREATE OR REPLACE FUNCTION tenantfair_plan_loans(
     p_demand integer, p_limit integer, p_excluded bigint[], p_request tenantfair_request
 )
     RETURNS tenantfair_plan
     LANGUAGE plpgsql
 AS $tenantfair_plan_loans$
+BEGIN
+    RETURN tenantfair_rank_loans(
+        tenantfair_scan(0, tenantfair_lap_end(), NULL, true, 'loans', p_request), p_demand, p_limit, p_excluded, p_request
+    );
+END
+$tenantfair_plan_loans$;
+
+-- Each further start goes to the borrower with the fewest live claims per weight, and among equals to the one whose
+-- last loan is the oldest.
+CREATE OR REPLACE FUNCTION tenantfair_rank_loans(
+    p_borrowers tenantfair_visit[], p_demand integer, p_limit integer, p_excluded bigint[], p_request tenantfair_request
+)
+    RETURNS tenantfair_plan
+    LANGUAGE plpgsql
+AS $tenantfair_rank_loans$
 DECLARE
-    v_borrowers tenantfair_visit[] := tenantfair_scan(0, tenantfair_lap_end(), NULL, true, 'slots', p_request);
+    v_borrowers tenantfair_visit[] := p_borrowers;
     v_borrower  tenantfair_visit;
     v_plan      tenantfair_plan;
 BEGIN
@@ -49,4 +63,4 @@ BEGIN
     ) AS loan;
     RETURN v_plan;
 END
-$tenantfair_plan_loans$;
+$tenantfair_rank_loans$;

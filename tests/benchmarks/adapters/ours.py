@@ -516,6 +516,14 @@ def enqueue_busy(tenants, number, shortest, longest):
     )
 
 
+def enqueue_numbered(first, number, tenants):
+    """Enqueue tasks that log their number when they start, and then sleep for a few seconds."""
+    runs.enqueue_many(
+        runs.NewRun(task=sleeping, args=[_random.uniform(2, 6), n], tenant_id=f"busy{n % tenants}")
+        for n in range(first, first + number)
+    )
+
+
 def enqueue_mails(seconds, rate):
     """Let quiet tenants send no-ops at random times. Return how many."""
     times = sorted(_random.uniform(0, seconds) for _ in range(round(seconds * rate)))

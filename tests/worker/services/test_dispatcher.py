@@ -166,8 +166,8 @@ def test_contention_is_waited_out_and_requests_do_not_shorten_the_wait(clock: Cl
     for _ in range(12):
         dispatcher._on_refusal(ClaimUnavailable("lock_contention", "policy_cursor"))
         dispatcher.wake()
-        assert dispatcher._earliest == dispatcher._latest
-        pauses.append(dispatcher._latest - clock.now)
+        assert dispatcher._schedule.earliest == dispatcher._schedule.latest
+        pauses.append(dispatcher._schedule.latest - clock.now)
 
     longest = [0.1, 0.2, 0.4, 0.8] + [1.0] * 8
     rounding = 1e-9
@@ -203,7 +203,10 @@ def test_claims_that_are_refused_for_more_than_5_s_are_an_error_once(
             if (getattr(record, "event", None), record.levelname) == ("claims_refused", "ERROR")
         ]
 
-    alarm = ["Claims have been refused for more than 5 s: lock_contention"]
+    alarm = [
+        "Claims have been refused for more than 5 s: lock_contention."
+        " The database's claims are saturated, or a session holds the policy"
+    ]
     assert alarms(at=0) == alarms(at=5) == []
     assert alarms(at=5.1) == alarm
     assert alarms(at=60) == []
@@ -252,8 +255,8 @@ def test_a_launch_that_failed_is_followed_by_a_pause(clock: Clock) -> None:
     dispatcher._step_safely()
     dispatcher.wake()
 
-    assert dispatcher._earliest == dispatcher._latest
-    assert clock.now + 0.05 <= dispatcher._earliest <= clock.now + 0.1
+    assert dispatcher._schedule.earliest == dispatcher._schedule.latest
+    assert clock.now + 0.05 <= dispatcher._schedule.earliest <= clock.now + 0.1
 
 
 def test_an_unfilled_claim_is_followed_by_others_until_no_tenant_is_left() -> None:
@@ -326,7 +329,7 @@ def test_no_pause_is_longer_than_the_interval(
     monkeypatch.setattr(claim, "next_claim_in", slow)
     for _ in range(8):
         dispatcher._step_safely()
-        assert 0 < dispatcher._latest - clock.now <= 0.5
+        assert 0 < dispatcher._schedule.latest - clock.now <= 0.5
 
 
 def test_a_policy_that_was_flushed_is_synchronised_again() -> None:
@@ -469,7 +472,7 @@ class Asking:
 def test_after_a_filled_call_freed_threads_are_claimed_for_without_asking(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", NEVER)
+    monkeypatch.setattr("tenantfair.worker.polling.MORE_SECONDS", NEVER)
     asking = Asking(monkeypatch)
     for _ in range(4):
         run_in("queued")
@@ -486,7 +489,7 @@ def test_after_a_filled_call_freed_threads_are_claimed_for_without_asking(
 
 
 def test_after_a_call_that_was_not_filled_a_poll_asks_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", NEVER)
+    monkeypatch.setattr("tenantfair.worker.polling.MORE_SECONDS", NEVER)
     asking = Asking(monkeypatch)
     run_in("queued")
 
@@ -501,7 +504,7 @@ def test_after_a_call_that_was_not_filled_a_poll_asks_again(monkeypatch: pytest.
 
 
 def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", 0.0)
+    monkeypatch.setattr("tenantfair.worker.polling.MORE_SECONDS", 0.0)
     asking = Asking(monkeypatch)
     for _ in range(2):
         run_in("queued")
@@ -517,7 +520,7 @@ def test_a_filled_call_of_long_ago_says_nothing(monkeypatch: pytest.MonkeyPatch)
 def test_threads_whose_outcome_is_being_stored_are_claimed_for_together(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", NEVER)
+    monkeypatch.setattr("tenantfair.worker.polling.MORE_SECONDS", NEVER)
     monkeypatch.setattr("tenantfair.worker.services.dispatcher._GATHER_SECONDS", NEVER)
     for _ in range(4):
         run_in("queued")
@@ -534,7 +537,7 @@ def test_threads_whose_outcome_is_being_stored_are_claimed_for_together(
 
 
 def test_stop_ends_the_wait_for_threads(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tenantfair.worker.services.dispatcher._MORE_SECONDS", NEVER)
+    monkeypatch.setattr("tenantfair.worker.polling.MORE_SECONDS", NEVER)
     monkeypatch.setattr("tenantfair.worker.services.dispatcher._GATHER_SECONDS", NEVER)
     for _ in range(3):
         run_in("queued")
@@ -568,7 +571,7 @@ def test_a_notification_is_followed_by_one_more_poll_when_its_sender_may_send_ag
     dispatcher._step_safely()
     wakeup, began = dispatcher._wakeup, clock.now
     wakeup.changed.wait = lambda seconds: setattr(clock, "now", clock.now + max(seconds, 1e-6))
-    dispatcher._latest = began + 60
+    dispatcher._schedule.latest = began + 60
     wakeup.notify()
     wakeup.notified_at = began
 

@@ -6,7 +6,7 @@ import pytest
 
 from tenantfair import claim, jitter
 from tenantfair.models import Policy
-from tenantfair.worker import waiting
+from tenantfair.worker import polling, waiting
 from tenantfair.worker.services import dispatcher
 from tests.support.factories import policy_in_force, run_in
 from tests.support.worker_parts import DispatcherRig
@@ -14,7 +14,7 @@ from tests.support.worker_parts import DispatcherRig
 pytestmark = pytest.mark.django_db(transaction=True)
 
 # The longest hesitation. A busy sibling must not take a burst of runs before it ends.
-LATE = pytest.approx(dispatcher._SPREAD_SECONDS, abs=1e-5)
+LATE = pytest.approx(polling.STEP_SECONDS, abs=1e-5)
 
 
 class Racer:

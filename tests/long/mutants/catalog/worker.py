@@ -219,7 +219,7 @@ MUTANTS = (
         "hesitation-bound",
         "A stream of notifications does not put a hesitating worker's poll off.",
         PythonFunction(
-            "tenantfair.worker.services.dispatcher.Dispatcher._wait", "min(self._again_at,", "min(math.inf,"
+            "tenantfair.worker.polling.PollSchedule.note_notification", "min(self.again_at,", "min(math.inf,"
         ),
         "worker/services/test_racing.py::test_further_notifications_do_not_put_the_poll_off",
     ),
@@ -227,7 +227,7 @@ MUTANTS = (
         "hesitation-reserve",
         "A worker does not hesitate because its reserve has held a run back.",
         PythonFunction(
-            "tenantfair.worker.services.dispatcher.Dispatcher._claim", "or self._threads.wants_loan", ""
+            "tenantfair.worker.services.dispatcher.Dispatcher._claim", "or threads.wants_loan", ""
         ),
         "worker/services/test_racing.py::test_runs_that_are_held_back_are_no_lost_race[reserve]",
     ),

@@ -1,4 +1,4 @@
-"""Installs the functions and triggers that have changed. Written by `make sql`; do not edit."""
+"""Adds functions. Written by `make sql`; do not edit."""
 
 from django.db import migrations
 
@@ -11,6 +11,6 @@ class Migration(migrations.Migration):
 
     operations = [
         lock_with_parking(),
-        migrations.RunSQL(install("0025_functions"), install("0025_functions.reverse")),
+        migrations.RunSQL(install("0025_new_functions"), install("0025_new_functions.reverse")),
         lock_with_parking(),
     ]

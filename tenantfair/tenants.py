@@ -169,9 +169,10 @@ def chosen_tenant() -> str | None:
 def unless_refused(tenant_id: TenantKey | Tenantless | None) -> TenantKey | Tenantless | None:
     """Return a tenant that the caller has not named, or raise the error that refused the request's user."""
     source = _current.get()
-    refusal = source.refusal if isinstance(source, RequestSource) else None
-    if refusal is not None and tenant_id not in (None, "", TENANTLESS):
-        raise refusal
+    if isinstance(source, RequestSource) and tenant_id not in (None, "", TENANTLESS):
+        source()  # a project's own `default_tenant()` need not have asked about this user
+        if source.refusal is not None:
+            raise source.refusal
     return tenant_id
 
 

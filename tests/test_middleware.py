@@ -20,6 +20,8 @@ from rest_framework.decorators import api_view, authentication_classes
 from rest_framework.exceptions import AuthenticationFailed
 
 from tenantfair import InvalidTask, frameworks, runs
+from tenantfair.backend import TenantFairBackend
+from tenantfair.contrib.celery.results import write_notes
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.middleware import TenantMiddleware
 from tenantfair.models import Run
@@ -308,17 +310,23 @@ def globex(*_):
     return "globex"
 
 
-@pytest.fixture(params=["backend", "runs", "Celery's sender", "Celery's TENANT"])
+class OwnBackend(TenantFairBackend):
+    default_tenant = globex
+
+
+@pytest.fixture(params=["backend", "own backend", "runs", "Celery's sender", "Celery's TENANT"])
 def other_source(request, settings, monkeypatch):
     """Let the views enqueue where another source names globex. A visitor has no tenant."""
     celery = {"APP": "tests.contrib.celery.project.app"}
     if request.param == "Celery's TENANT":
         celery["TENANT"] = f"{__name__}.globex"
+    elif request.param == "own backend":
+        settings.TASKS = {"default": {"BACKEND": f"{__name__}.OwnBackend"}}
     else:
         settings.TASKS = {"default": settings.TASKS["default"] | {"OPTIONS": {"tenant": globex}}}
     settings.TENANTFAIR = settings.TENANTFAIR | {"CELERY": celery}
     frameworks.enabled()["celery"].ready()
-    if request.param != "backend":
+    if "backend" not in request.param:
         send = partial(runs.enqueue, echo) if request.param == "runs" else note.delay
         stand_in = Mock(enqueue=send, aenqueue=sync_to_async(send), using=echo.using)
         monkeypatch.setitem(globals(), "echo", stand_in)
@@ -374,6 +382,13 @@ def test_a_refusal_ends_when_the_function_answers(in_view, other_source):
     in_view(sign_up, [None, User.DoesNotExist, None])
 
     assert Run.objects.get().tenant_id == "globex"
+
+
+@pytest.mark.parametrize("other_source", ["Celery's sender"], indirect=True)
+def test_a_refused_users_view_can_still_store_a_result(in_view, other_source):
+    in_view(partial(write_notes, ["id"], {"status": "REVOKED"}), [None, User.DoesNotExist])
+
+    assert Run.objects.get().status == "completed"
 
 
 def test_a_refused_users_view_can_still_choose_a_tenant_or_none(in_view, other_source):

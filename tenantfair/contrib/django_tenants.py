@@ -22,7 +22,7 @@ from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import AnyTask, InvalidTaskBackend
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
-from tenantfair.db.tenant_schemas import public_schema, schema_restored, tenant_connection
+from tenantfair.db.tenant_schemas import is_task_starting, public_schema, schema_restored, tenant_connection
 from tenantfair.exceptions import InvalidTenant, SchemaNotReady
 from tenantfair.tenants import TENANTLESS, Tenantless, chosen_tenant
 
@@ -63,7 +63,7 @@ class DjangoTenantsBackend(TenantFairBackend):
             if tenant_id is not None and tenant_id != public_schema():
                 # PostgreSQL skips a missing schema on the search path, so the task would work in public.
                 tenants = get_tenant_model()._base_manager.using(connection.alias)
-                if must_wait := get_settings().wait_for_schema:
+                if must_wait := is_task_starting.get() and get_settings().wait_for_schema:
                     tenants = tenants.annotate(tenantfair_schema_oid=_SCHEMA_OID)
                 if (tenant := tenants.filter(schema_name=tenant_id).first()) is None:
                     raise InvalidTenant("django-tenants has no tenant whose schema is the run's tenant id")

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
-from typing import Any, ParamSpec, TypeVar
+from contextvars import ContextVar
+from typing import Any, Final, ParamSpec, TypeVar
 
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+# Whether the backend's context is being entered to call a task, which can wait for its schema. The receivers
+# of a cancel or a failure cannot.
+is_task_starting: Final = ContextVar("tenantfair_is_task_starting", default=False)
 
 
 def public_schema() -> str:

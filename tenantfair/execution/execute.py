@@ -28,6 +28,7 @@ from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, tas
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
+from tenantfair.db.tenant_schemas import is_task_starting
 from tenantfair.exceptions import SchemaNotReady, TaskTimeout
 from tenantfair.execution import refusals
 from tenantfair.execution.context import (
@@ -252,7 +253,7 @@ class _Execution:
                 stack.callback(caches.close)
             entered = stack.enter_context(ExitStack())
             try:
-                entered.enter_context(hooks.attempt_context(self.backend, tenant_id))
+                self._enter(entered, is_starting=failure is None)
             except AttemptEnded as ended:  # it got no turn for its query
                 return ended.outcome
             except SchemaNotReady as error:
@@ -268,6 +269,14 @@ class _Execution:
             except Exception as error:
                 outcome = self._retry(error)
             return self._leave(entered, outcome)
+
+    def _enter(self, entered: ExitStack, *, is_starting: bool) -> None:
+        """Enter the backend's context."""
+        token = is_task_starting.set(is_starting)
+        try:
+            entered.enter_context(hooks.attempt_context(self.backend, self.attempt.lease.tenant_id))
+        finally:
+            is_task_starting.reset(token)
 
     def _await_schema(self, error: SchemaNotReady) -> Abandoned:
         """Postpone the run. It comes back every few seconds, so only the first time is logged."""

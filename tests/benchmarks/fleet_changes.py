@@ -44,7 +44,7 @@ class Changes:
                 self.exit_codes.append(self.fleet.commands.pop(0).drain())
 
     def kill_all_but(self, survivor):
-        """Return the numbers of the runs that the killed workers held. `survivor` is the last command's id."""
+        """Kill all but the last command, whose id is `survivor`. Return the runs that the others held."""
         while len(self.fleet.commands) > 1:
             self.fleet.commands.pop(0).kill()
         return {number for (number,) in self.fleet.connection.execute(_HELD, [f"^{survivor}(-|$)"])}

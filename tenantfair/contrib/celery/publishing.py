@@ -25,7 +25,7 @@ from tenantfair.run_ids import new_run_id
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.enqueuing.creating import create
 from tenantfair.runs.new import Preparation, run_defaults
-from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, chosen_tenant, unless_refused
+from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, chosen_tenant, tenant_from, unless_refused
 
 _HIGHEST_PRIORITY: Final = 100
 
@@ -118,7 +118,9 @@ def is_repeated(message: Message, other: runs.RunView) -> bool:
 
 def default_tenant() -> TenantKey | Tenantless:
     """Return the tenant of a run for which the project's `TENANT` function is not asked."""
-    return _tenant(None, _current_tenant(task_named(OWN_TASKS)))
+    # Without the request's refusal, because a stored result or a revoke executes nothing.
+    with tenant_from(chosen_tenant()):
+        return _tenant(None, _current_tenant(task_named(OWN_TASKS)))
 
 
 def new_run(message: Message) -> runs.NewRun:

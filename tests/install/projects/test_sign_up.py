@@ -73,6 +73,7 @@ FILES = {
         from tenantfair import monitoring, runs
         from tenantfair.models import Run
         from tenantfair.monitoring import findings
+        from tenantfair.signals import runs_cancelled
         from tenantfair.testing import drain
         from tenantfair.worker import Worker
 
@@ -132,6 +133,13 @@ FILES = {
             runs.cancel_many(tenant_id="initech")
             return [[count - counts[1] for count in counts[2:]], recreated]
 
+        def cancel_beside_a_missing_table():
+            Customer(schema_name="hooli").save(verbosity=0)
+            connection.cursor().execute("ALTER TABLE hooli.auth_group RENAME TO later")
+            runs_cancelled.connect(lambda **_: User.objects.create(username="cy"), weak=False)
+            runs.cancel(jobs.idle.using(tenant="hooli").enqueue().id)
+            return [users("public"), users("hooli")]
+
         def own_schema():
             row_only("umbrella")
             jobs.create_own_schema.using(tenant="umbrella").enqueue()
@@ -169,3 +177,7 @@ def test_pending_migrations_hold_up_no_tenant_and_a_ready_schema_costs_no_query(
 
 def test_without_the_setting_a_task_can_create_its_own_schema(project):
     assert project.evaluate("own_schema", settings="released") == ["Completed"]
+
+
+def test_the_receivers_of_a_cancel_get_the_schema_although_a_task_would_wait(project):
+    assert project.evaluate("cancel_beside_a_missing_table") == [[], ["cy"]]

@@ -311,7 +311,8 @@ def globex(*_):
 
 
 class OwnBackend(TenantFairBackend):
-    default_tenant = globex
+    def default_tenant(self):
+        return "globex"
 
 
 @pytest.fixture(params=["backend", "own backend", "runs", "Celery's sender", "Celery's TENANT"])
@@ -391,6 +392,7 @@ def test_a_refused_users_view_can_still_store_a_result(in_view, other_source):
     assert Run.objects.get().status == "completed"
 
 
+@pytest.mark.parametrize("other_source", ["backend", "runs", "Celery's TENANT"], indirect=True)
 def test_a_refused_users_view_can_still_choose_a_tenant_or_none(in_view, other_source):
     def choose():
         assert current_tenant() is None

@@ -31,6 +31,11 @@ theme:
       toggle: {icon: material/weather-sunny, name: Switch to light mode}
 extra_css: [site.css]
 
+plugins:
+  - search:
+      # Also split at dots and brackets, so that put_override finds policy.put_override().
+      separator: '[\s\-.,()\[\]"=]+'
+
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences

@@ -69,6 +69,11 @@ def test_each_step_does_what_it_says(tmp_path):
         )
 
         assert sent(follow("2. Empty the old queue")) == ["old"]
+        with pytest.raises(AssertionError, match="prune_db_task_results: error"):
+            reader.run("python manage.py prune_db_task_results", "the old pruning")
+        assert "W009" not in shell(
+            "from django.core.checks import run_checks; print(run_checks(include_deployment_checks=True))"
+        )
 
         follow("3. Turn on tenants")
         with pytest.raises(AssertionError, match=r"no tenant for .*TENANTLESS.*TENANT_MODE"):
@@ -78,4 +83,4 @@ def test_each_step_does_what_it_says(tmp_path):
         follow("4. Turn on threads")
         follow("5. Turn on retries")
         said = work("send.using(tenant='acme').enqueue('failing')")
-        assert ("with 17 threads" in said, "attempt 1 of 4" in said) == (True, True)
+        assert ("with 3 threads" in said, "attempt 1 of 4" in said) == (True, True)

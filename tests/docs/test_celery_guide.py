@@ -6,8 +6,10 @@ from textwrap import dedent
 
 import pytest
 
+from tenantfair.management.values import size
 from tests.install.projects.project import project_of
-from tests.support.celery_guide import commands, snippet
+from tests.support.celery_guide import GUIDE, commands, snippet
+from tests.support.docs_pages import code, table
 
 pytestmark = pytest.mark.slow
 
@@ -174,3 +176,10 @@ def test_the_first_example_finds_the_tenant_by_position_and_by_keyword(tmp_path)
     celery = snippet("Switch", 1) + "@app.task\ndef where(text): return text\n"
     found = outcomes(tmp_path, snippet("Switch"), celery, send)
     assert found == [["acme", "sent 1"], ["globex", "sent 2"], [None, "no customer"]]
+
+
+def test_the_memory_limit_in_the_table_of_flags_equals_celerys_kibibytes():
+    pairs = [(code(row[0]), code(row[1])) for row in table(GUIDE, "The worker's flags")]
+    ((theirs, ours),) = (pair for pair in pairs if "--max-memory-per-child" in str(pair))
+
+    assert size(ours[0].split()[1]) == int(theirs[0].split()[1]) * 1024

@@ -129,23 +129,40 @@ def test_every_decision_is_listed() -> None:
 # Settings
 
 
-def test_the_settings_table_lists_every_key_with_its_default() -> None:
-    rows = table(REFERENCE / "settings.md", "Keys")
-    shown = {key: row[1].strip("`") for row in rows for key in code(row[0])}
-    defaults = {key: getattr(conf.Settings(), key.lower()) for key in SETTINGS}
-    defaults |= {"DEFAULTS": None} | dict.fromkeys(conf.Settings().automatic, "auto")
-    expected = {
-        key: f'"{value}"' if isinstance(value, str) else repr(value) for key, value in defaults.items()
+def settings_rows() -> list[list[str]]:
+    """The rows of the tables of all subjects."""
+    subjects = re.findall(r"^### (.+)", section(REFERENCE / "settings.md", "Keys"), re.MULTILINE)
+    return [row for subject in subjects for row in table(REFERENCE / "settings.md", subject)]
+
+
+def as_written(settings: conf.Settings) -> dict[str, str]:
+    values = {key: getattr(settings, key.lower()) for key in SETTINGS}
+    values |= dict.fromkeys(settings.automatic, "auto")
+    values |= {name.upper(): None for name in conf.installed_frameworks()}
+    return {
+        key: f'"{value}"' if isinstance(value, str) else repr(value).removesuffix(".0")
+        for key, value in values.items()
     }
-    assert shown == expected | {name.upper(): "None" for name in conf.installed_frameworks()}
+
+
+@pytest.mark.parametrize(("column", "given"), [(1, {"DEFAULTS": "0.9"}), (2, {})])
+def test_the_settings_tables_list_every_key_once_with_its_default(column: int, given: dict[str, str]) -> None:
+    shown = [(code(row[0])[0], code(row[column])[0].removesuffix(".0")) for row in settings_rows()]
+    with override_settings(TENANTFAIR=given):
+        assert sorted(shown) == sorted(as_written(conf.get_settings()).items())
+
+
+def test_the_settings_that_the_quick_start_changes_are_bold() -> None:
+    for key, quick_start, plain, *_ in settings_rows():
+        assert quick_start.startswith("**") == (code(quick_start) != code(plain)), key
 
 
 def test_the_ranges_of_the_settings_are_those_in_force() -> None:
     """Both ends are accepted, and what lies beyond them is refused."""
     ranges = {
         code(row[0])[0]: found.groups()
-        for row in table(REFERENCE / "settings.md", "Keys")
-        if (found := re.fullmatch(r"([\d.]+)\.\.([\d.]+)", row[2]))
+        for row in settings_rows()
+        if (found := re.fullmatch(r"([\d.]+)\.\.([\d.]+)", row[3]))
     }
     assert ranges
     for key, (low, high) in ranges.items():

@@ -7,17 +7,20 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from datetime import timedelta
+from functools import partial
 from unittest.mock import Mock, patch
+from uuid import uuid4
 
 import pytest
 from asgiref.sync import async_to_sync
 from django.core.checks import run_checks
 from django.db import transaction
+from django.test import override_settings
 from django.utils import timezone
 
 from tenantfair import policy, runs, task
 from tenantfair.claim import claim_due
-from tenantfair.exceptions import DoNotRetry
+from tenantfair.exceptions import DoNotRetry, RunExists
 from tenantfair.models import Run
 from tenantfair.tenants import tenant
 from tenantfair.testing import drain, make_context
@@ -92,6 +95,90 @@ def test_the_outbox_sends_committed_events_in_order_through_failures(recipes, ad
     assert refused == repeated != second
 
 
+@pytest.fixture
+def events(recipes):
+    recipe = sys.modules["shop.events"]
+    recipe.MOST_EVENTS, recipe.post = 3, Mock()
+    return recipe
+
+
+def test_small_items_are_sent_together_for_each_tenant(events):
+    for name, payloads in (("acme", [1, 2, 3, 4]), ("globex", [5])):
+        with tenant(name):
+            for payload in payloads:
+                events.track(payload)
+
+    assert len(drain(now="1m")) == 2
+    assert sorted(call.args[0] for call in events.post.call_args_list) == [[1, 2, 3], [4], [5]]
+
+
+def test_small_items_survive_a_failed_call(events):
+    events.post.side_effect = [ConnectionError, None]
+    with tenant("acme"):
+        events.track(1)
+    drain(now="1m")
+
+    assert [call.args[0] for call in events.post.call_args_list] == [[1], [1]]
+    assert not events.PendingEvent.objects.exists()
+
+
+def test_a_small_item_that_arrives_after_the_tasks_last_look_is_sent_too(events):
+    def read_and_be_overtaken(rows):
+        found = list(rows)
+        if not found and events.post.call_count == 1:
+            events.track(2)
+        return found
+
+    events.list = read_and_be_overtaken
+    with tenant("acme"):
+        events.track(1)
+
+    assert len(drain(now="1m")) == 2
+    assert [call.args[0] for call in events.post.call_args_list] == [[1], [2]]
+
+
+@pytest.mark.parametrize(("turns", "reports_ahead"), [(None, range(3)), ([], range(39, 41))])
+def test_a_mail_passes_the_reports_of_the_first_periodic_example(settings, turns, reports_ahead):
+    tenants = [f"tenant-{number:02}" for number in range(40)]
+    with files_of("tasks/periodic.md"):
+        sys.modules["shop.tasks"].active_tenants = lambda: tenants
+        chosen = settings.TENANTFAIR | {"DEFAULTS": "0.9"}
+        chosen["PERIODIC"] = {"morning-report": chosen["PERIODIC"]["morning-report"]}
+        with override_settings(TENANTFAIR=chosen if turns is None else chosen | {"QUEUE_TURNS": turns}):
+            drain(now="0s")
+            drain(now="25h", queues=["default"])  # fires the tick, and leaves its reports in the queue
+            Run.objects.update(wake_at=LONG_AGO)
+            mail = runs.enqueue(add, args=[1], tenant_id=tenants[-1])
+            order = [outcome.lease.run_id for outcome in drain()]
+
+    assert len(order) == 41
+    assert order.index(mail) in reports_ahead
+
+
+def test_a_fixed_id_stays_taken_after_a_failure_until_the_run_is_retried(django_user_model):
+    with files_of("tasks/repeating.md"):
+        activate, run_id = sys.modules["shop.tasks"].activate, uuid4()
+        enqueue = partial(runs.enqueue, activate, args=[404], tenant_id="acme", run_id=run_id, retry_limit=0)
+        enqueue()
+        drain()
+        assert runs.get(run_id).state == "failed"
+        with pytest.raises(RunExists):
+            enqueue()
+        django_user_model.objects.create(pk=404)
+        runs.retry(run_id)
+        drain()
+
+    assert runs.get(run_id).state == "completed"
+
+
+def test_the_pytest_example_fails_with_the_traceback_of_its_task():
+    with files_of("tasks/testing.md"):
+        example = sys.modules["shop.test_groups"].test_the_group_is_created
+        example()
+        with pytest.raises(pytest.fail.Exception, match=r"(?s)in create_group.*IntegrityError"):
+            example()  # the group exists now
+
+
 def test_a_named_step_is_not_repeated_by_a_retry(recipes):
     recipe = sys.modules["shop.steps"]
     recipe.charge, recipe.ship = Mock(return_value="P-1"), Mock(side_effect=[ConnectionError, "S-1"])
@@ -103,7 +190,7 @@ def test_a_named_step_is_not_repeated_by_a_retry(recipes):
 
 @pytest.fixture
 def summaries():
-    with files_of("sharing/limits.md"):
+    with files_of("sharing/rates.md"):
         recipe = sys.modules["shop.summaries"]
         recipe.time = Mock()
         yield recipe
@@ -199,7 +286,7 @@ def test_the_settings_of_the_checklist_answer_the_deployment_checks():
         return found & {"tenantfair.W009", "tenantfair.W010"}
 
     assert len(warnings()) == 2
-    with files_of("running/postgresql.md", "Prune finished runs"), files_of("running/checklist.md"):
+    with files_of("running/postgresql.md", "Delete old tasks"), files_of("running/checklist.md"):
         assert not warnings()
 
 
@@ -274,7 +361,7 @@ def test_a_task_that_stops_playwright_can_start_it_in_each_run(monkeypatch):
 
 def test_a_fan_out_beyond_its_quota_sends_each_item_once():
     policy.configure("acme", max_backlog=5)
-    with files_of("sharing/limits.md", "Limit the backlog"):
+    with files_of("sharing/quotas.md"):
         newsletters = sys.modules["shop.newsletters"]
         parent = runs.enqueue(newsletters.send_all, args=[list(range(14))], tenant_id="acme")
         for hours in range(1, 5):

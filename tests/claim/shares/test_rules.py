@@ -1,4 +1,4 @@
-"""What a tenant is owed in seconds under `SHARE = "slots"`, as docs/sharing/guarantees.md states it.
+"""What a tenant is owed in seconds under `SHARE = "slots"`, as docs/reference/bound.md states it.
 
 Each rule is checked on known cases and on generated ones. TENANTFAIR_SHARE_EXAMPLES says on how many.
 """

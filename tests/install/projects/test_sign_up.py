@@ -7,7 +7,8 @@ from tests.support.docs_pages import DOCS, blocks
 
 pytestmark = pytest.mark.slow
 
-(RECIPE,) = (each.text for each in blocks(DOCS / "tasks/tenants.md") if "def create_schema" in each.text)
+(RECIPE,) = (each.text for each in blocks(DOCS / "reference/tenants.md") if "def create_schema" in each.text)
+(SIGN_UP,) = (each.text for each in blocks(DOCS / "tasks/tenants.md") if "def sign_up" in each.text)
 FILES = {
     "settings.py": """
         DATABASES["default"]["ENGINE"] = "django_tenants.postgresql_backend"
@@ -29,6 +30,7 @@ FILES = {
         class Domain(DomainMixin): pass
     """,
     "customers/tasks.py": RECIPE,
+    "customers/sign_up.py": SIGN_UP,
     "notes/__init__.py": "",
     "notes/models.py": """
         from django.db import models
@@ -116,6 +118,13 @@ FILES = {
             work()
             return [users("public"), users("globex")]
 
+        def in_one_transaction():
+            from customers.sign_up import sign_up
+
+            sign_up("hooli", "eve@example.com")
+            domains = [each.domain for each in Customer.objects.get(schema_name="hooli").domains.all()]
+            return [work(), users("public"), users("hooli"), domains]
+
         def of_an_existing_tenant():
             Customer(schema_name="initech").save(verbosity=0)
             migrate("initech", "files", "zero")
@@ -167,6 +176,12 @@ def test_a_run_waits_without_a_failure_until_its_schema_has_the_tables(project):
 
 def test_the_manuals_sign_up_creates_the_schema_in_a_task(project):
     assert project.evaluate("by_the_manual") == [[], ["bob"]]
+
+
+def test_the_manuals_sign_up_creates_the_first_user_in_the_new_schema(project):
+    seen = project.evaluate("in_one_transaction")
+
+    assert seen == [["Completed"], [], ["eve@example.com"], ["hooli.example.com"]]
 
 
 def test_pending_migrations_hold_up_no_tenant_and_a_ready_schema_costs_no_query(project):

@@ -10,7 +10,7 @@ AUTOSCALING = DOCS / "running/deploy.md", "Autoscaling"
 SECTIONS = [
     (ROOT / "README.md", "Quick start"),
     (DOCS / "tasks/tenants.md", "For requests"),
-    (DOCS / "sharing/limits.md", "One limit for all tenants"),
+    (DOCS / "sharing/rates.md", "One limit for all tenants"),
     AUTOSCALING,
 ]
 # What the pages leave to the reader.
@@ -30,7 +30,7 @@ def write(folder):
         block for page, title in SECTIONS for block in blocks(page) if block.text in section(page, title)
     ]
     for block in chosen + blocks(DOCS / "tasks/recipes.md"):
-        if block.file:
+        if block.file and block.is_run:
             reader.write(replace(block, text=block.text.replace("# settings.py", "# shop/settings.py")))
     for module, code in OWN_CODE.items():
         with (folder / f"shop/{module}.py").open("a") as file:

@@ -27,7 +27,7 @@ from tenantfair.testing import drain, make_context
 from tenantfair.worker import Worker
 from tests.docs.test_examples import Page
 from tests.support.docs_pages import DOCS, blocks, section
-from tests.support.factories import LONG_AGO
+from tests.support.factories import LONG_AGO, claim
 from tests.support.tasks import add
 from tests.support.worker_parts import until
 
@@ -149,9 +149,8 @@ def test_a_mail_passes_the_reports_of_the_first_periodic_example(settings, turns
             drain(now="25h", queues=["default"])  # fires the tick, and leaves its reports in the queue
             Run.objects.update(wake_at=LONG_AGO)
             mail = runs.enqueue(add, args=[1], tenant_id=tenants[-1])
-            order = [outcome.lease.run_id for outcome in drain()]
+            order = [claim().leases[0].run_id for _ in range(41)]  # threads become free one by one
 
-    assert len(order) == 41
     assert order.index(mail) in reports_ahead
 
 

@@ -71,7 +71,7 @@ def test_each_step_does_what_it_says(tmp_path):
         assert sent(follow("2. Empty the old queue")) == ["old"]
         with pytest.raises(AssertionError, match="prune_db_task_results: error"):
             reader.run("python manage.py prune_db_task_results", "the old pruning")
-        assert "W009" not in shell(
+        assert "tenantfair.W009" not in shell(
             "from django.core.checks import run_checks; print(run_checks(include_deployment_checks=True))"
         )
 

@@ -62,6 +62,7 @@ test-last-release: $(VENV)/.browser $(VENV)/.types ## Run the last release's own
 	@$(PY) -m tests.long.release.last_release $(PARALLEL) --dist=loadfile $(ARGS)
 
 release-check: $(VENV)/.stamp ## Run what a release needs beyond .ci/run; it resumes (PART=name)
+	@.ci/install --release
 	@$(PY) -m tests.long.release $(if $(PART),--part $(PART))
 
 lint: $(VENV)/.lint ## Check style, format and import direction
@@ -109,7 +110,7 @@ test-celery: $(VENV)/.stamp ## Run Celery's own tests of tasks and canvas (needs
 test-products: $(VENV)/.stamp ## Switch pretalx, pretix and Weblate from Celery by the guide (needs redis-server)
 	@$(PY) -m tests.long.celery.products $(ARGS)
 
-bench: $(VENV)/.stamp ## Measure speed beside the last release (about 100 minutes; QUICK=1: a short trial)
+bench: $(VENV)/.stamp ## Measure speed beside the last release (about two hours; QUICK=1: a short trial)
 	@$(PY) -m tests.benchmarks $(if $(QUICK),--scale 0.1) $(ARGS)
 
 bench-peers: $(PEERS)/.stamp ## Measure speed beside other queues (about an hour)

@@ -214,7 +214,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Claims keep ending with {{ $labels.result }}.
-          description: Run manage.py tenantfair_doctor.
+          description: With lock_contention, the claims are saturated or a session holds the policy. Otherwise run manage.py tenantfair_doctor.
 
       - alert: TenantfairLeasesLost
         expr: sum(increase(tenantfair_fences_lost_total[1h])) > 10

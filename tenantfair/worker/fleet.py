@@ -26,6 +26,8 @@ class Peers(NamedTuple):
     is_listening: bool = True
     # Whether one of them has started before this worker.
     has_older: bool = False
+    # Whether they had a free thread.
+    has_room: bool = True
 
 
 def read_peers(database: Database, own_id: UUID, now: float) -> list[Peers]:
@@ -38,6 +40,7 @@ def read_peers(database: Database, own_id: UUID, now: float) -> list[Peers]:
             row["queues"] and frozenset(json.loads(row["queues"])),
             row["is_listening"],
             row["has_older"],
+            row["has_room"],
         )
         for row in database.in_one_message(sql, {"id": own_id, "silence": _TRUSTED})
     ]
@@ -57,7 +60,8 @@ class Fleet:
         It is 0 if the worker's own command has that many.
         """
         config = self._config
-        awake = [each for each in self._alive(now) if each.is_listening or not config.listen]
+        free = [each for each in self._alive(now) if each.has_room]
+        awake = [each for each in free if each.is_listening or not config.listen]
         fewest = min(
             sum(each.workers for each in awake if each.queues is None or queue in each.queues)
             for queue in config.queues or [None]
@@ -65,7 +69,7 @@ class Fleet:
         return fewest if fewest >= config.command_size else 0
 
     def deputies(self, now: float) -> int:
-        """Return how many workers, this one included, leave the upkeep to the oldest.
+        """Return how many workers, this one included, share one worker's upkeep beside the oldest.
 
         It is 0 for the oldest itself, and in a single command.
         """

@@ -72,6 +72,13 @@ def test_draining_and_silent_workers_do_not_count():
     assert (fleet_of().rivals(0), fleet_of().deputies(0)) == (0, 0)
 
 
+def test_workers_without_a_free_thread_are_no_rivals_but_share_the_upkeep():
+    others(3, threads=4, busy=4)
+    others(2, threads=4, busy=3)
+
+    assert (fleet_of().rivals(0), fleet_of().deputies(0)) == (2, 5)
+
+
 def test_a_report_counts_for_ten_seconds_even_if_none_can_be_read_again():
     others(2, seen_at=Now() - timedelta(seconds=2))
     fleet = fleet_of()
@@ -124,6 +131,18 @@ def test_forty_workers_sweep_about_as_often_as_two(monkeypatch, has_older, sweep
     clock.now = 605
     service._sweep()
     assert swept[-1] == 605
+
+
+@pytest.mark.parametrize(("sharers", "pause"), [(0, 0.25), (1, 0.25), (4, 1), (39, 5)])
+def test_the_younger_workers_together_look_for_upkeep_as_often_as_one(monkeypatch, sharers, pause):
+    monkeypatch.setattr(maintenance, "jittered", lambda seconds, **_: seconds)
+    service = maintenance.Maintenance(worker_context(interval=0.25))
+    service.context.state.fleet.peers = [Peers(sharers, time.monotonic() + NEVER, has_older=True)]
+    service._jobs = []
+
+    service._step()
+
+    assert service._pause() == pause
 
 
 def test_a_dispatcher_hesitates_among_rivals_and_not_after_their_reports_have_expired():

@@ -150,9 +150,9 @@ class Maintenance(Service):
         if self.config.until_idle:
             self._step_until_idle()
             return
-        # In a fleet, the oldest worker's looks serve all.
-        is_deputy = self.context.state.fleet.deputies(time.monotonic()) > 0
-        longest = jittered(_LONGEST_PAUSE if is_deputy else min(self.config.interval, _LONGEST_PAUSE))
+        # The oldest worker may look seldom, so the others together look as often as one.
+        sharers = max(self.context.state.fleet.deputies(time.monotonic()), 1)
+        longest = jittered(min(self.config.interval * sharers, _LONGEST_PAUSE))
         if self.context.state.misfit is not None:
             self._next_step_in = longest
             return

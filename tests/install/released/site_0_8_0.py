@@ -2,7 +2,12 @@
 
 import serving
 
-serving.LATER_SETTINGS |= {"RESERVE": "small", "METRICS_BY_TASK": True, "QUEUE_MAX_WAIT": {"default": "1h"}}
+serving.LATER_SETTINGS |= {
+    "RESERVE": "small",
+    "METRICS_BY_TASK": True,
+    "QUEUE_MAX_WAIT": {"default": "1h"},
+    "QUEUE_TURNS": ["slow"],
+}
 
 # ruff: noqa: E402
 import site_0_7_0

@@ -11,7 +11,7 @@ from typing import get_args
 
 import pytest
 from django.core.management import CommandError, call_command
-from django.db import connection
+from django.db import connection, transaction
 
 from example_project.devserver.database import with_database
 from tenantfair import doctor, leases, monitoring, policy, runs
@@ -34,6 +34,7 @@ SEND = tasks.add.module_path
 # None marks an incident without a command. The tests of the findings stage those.
 INCIDENTS = {
     "Nothing starts": "test_nothing_starts",
+    "Claims are refused": "test_claims_are_refused",
     "Tasks hang": "test_tasks_hang",
     "The backlog keeps growing": None,
     "A queue is late": "test_a_queue_is_late",
@@ -138,6 +139,22 @@ def test_nothing_starts(steps):
     with steps.start():
         until(lambda: states() == ["completed"] * 3, "the runs complete")
         until(lambda: manage("tenantfair_health")[0] == 0, "the domain is healthy")
+
+
+def test_claims_are_refused(steps):
+    (query,) = re.findall(r"```sql\n(.+?)```", section(RUNBOOK, "Claims are refused"), re.DOTALL)
+
+    with transaction.atomic(), connection.cursor() as cursor:
+
+        def holders():
+            cursor.execute("SELECT pg_stat_clear_snapshot()")
+            # The page's five seconds would need a wait.
+            cursor.execute(query.replace("now() - interval '5 seconds'", "clock_timestamp()"))
+            return [pid for pid, *_ in cursor.fetchall()]
+
+        assert holders() == []
+        policy.put_default(7)
+        assert holders() == [connection.connection.info.backend_pid]
 
 
 def test_tasks_hang(steps):

@@ -143,11 +143,11 @@ FILES = {
             return [[count - counts[1] for count in counts[2:]], recreated]
 
         def cancel_beside_a_missing_table():
-            Customer(schema_name="umbrella").save(verbosity=0)
-            connection.cursor().execute("ALTER TABLE umbrella.auth_group RENAME TO later")
+            Customer(schema_name="wayne").save(verbosity=0)
+            connection.cursor().execute("ALTER TABLE wayne.auth_group RENAME TO later")
             runs_cancelled.connect(lambda **_: User.objects.create(username="cy"), weak=False)
-            runs.cancel(jobs.idle.using(tenant="umbrella").enqueue().id)
-            return [users("public"), users("umbrella")]
+            runs.cancel(jobs.idle.using(tenant="wayne").enqueue().id)
+            return [users("public"), users("wayne")]
 
         def own_schema():
             row_only("umbrella")

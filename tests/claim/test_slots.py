@@ -67,6 +67,7 @@ def test_equal_borrowers_get_equal_loans_when_a_call_lends_to_several(domain, te
 def test_the_reserve_is_kept_from_borrowers_and_given_to_a_newcomer(domain):
     domain.queued("long", 30)
     assert len(domain.claim(16, reserve=2).outcomes) == 14
+    assert domain.claim(5, reserve=2).scopes == ["long"] * 3
     assert domain.claim(2, reserve=2).scopes == []
     domain.queued("new", 5)
     assert domain.claim(2, reserve=2).scopes == ["new"]

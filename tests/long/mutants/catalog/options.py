@@ -45,7 +45,13 @@ MUTANTS = (
     ),
     Mutant(
         "reserve",
-        "The reserve is not lent.",
+        "The reserve is not lent after a turn.",
+        SqlFunction("tenantfair_walk", "plan_loans(v_demand - p_reserve", "plan_loans(v_demand"),
+        "claim/test_slots.py::test_the_reserve_is_kept_from_borrowers_and_given_to_a_newcomer",
+    ),
+    Mutant(
+        "reserve-among-borrowers",
+        "The reserve is not lent by a claim that finds only borrowers.",
         SqlFunction("tenantfair_walk", "v_borrowers, v_demand - p_reserve", "v_borrowers, v_demand"),
         "claim/test_slots.py::test_the_reserve_is_kept_from_borrowers_and_given_to_a_newcomer",
     ),

@@ -46,7 +46,9 @@ MUTANTS = (
     Mutant(
         "reserve",
         "The reserve is not lent after a turn.",
-        SqlFunction("tenantfair_walk", "plan_loans(v_demand - p_reserve", "plan_loans(v_demand"),
+        SqlFunction(
+            "tenantfair_walk", "tenantfair_plan_loans(v_demand - p_reserve", "tenantfair_plan_loans(v_demand"
+        ),
         "claim/test_slots.py::test_the_reserve_is_kept_from_borrowers_and_given_to_a_newcomer",
     ),
     Mutant(

@@ -19,7 +19,7 @@ TOKENS_A_SECOND = 5
 LONG_RUNS = 24
 # Workers read each other's reports at this interval.
 _REPORT_SECONDS = 5
-# A session publishes its counts of calls within about this time.
+# A session publishes its counts of calls within about this time, and nothing shows when it has.
 _STATISTICS_SECONDS = 2
 _PATIENCE_SECONDS = 600
 _CLAIMS = (
@@ -56,7 +56,7 @@ class Fleet:
             if time.monotonic() > deadline:
                 raise self.commands[0].failure(f"has {found} instead of {expected}: {query}")
             meanwhile()
-            time.sleep(0.5)
+            time.sleep(0.5)  # asking more often would load the server that is measured
 
     def mails(self):
         """Send mails for a while, beside whatever runs."""
@@ -65,7 +65,7 @@ class Fleet:
         self.client.send("enqueue_mails", self.seconds, MAILS_A_SECOND)
         busy = []
         for _ in range(self.seconds):
-            time.sleep(1)
+            time.sleep(1)  # one sample a second
             busy.append(self.value(_BUSY))
         sent = self.client.receive()
         self.until(
@@ -85,7 +85,7 @@ class Fleet:
         backlog = round(threads * (2 + (self.seconds + longest + 10) / mean([shortest, longest])))
         self.client.enqueue_busy(tenants, backlog, shortest, longest)
         self.client.vacuum()
-        time.sleep(longest)  # until the runs end one at a time
+        time.sleep(longest)  # a warm-up: the first runs start together, and the later ones don't
         result = self.mails()
         self.client.cancel_all()
         self.until(_BUSY, 0)

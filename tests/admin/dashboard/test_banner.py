@@ -130,8 +130,8 @@ def test_a_pause_shows_its_age_and_its_author(admin_client, kind, pause, resume)
         policy.put_default(7)
         policy.put_override("acme", 2)
 
-    assert re.fullmatch(r"Paused 3 h (\d+ min )?ago by ann\.", alerts(admin_client)[kind].detail)
-    assert re.fullmatch(r"Paused 3 h (\d+ min )?ago\.", alerts(person("view_dashboard"))[kind].detail)
+    assert re.fullmatch(r"Paused 3 h ([1-9]\d* min )?ago by ann\.", alerts(admin_client)[kind].detail)
+    assert re.fullmatch(r"Paused 3 h ([1-9]\d* min )?ago\.", alerts(person("view_dashboard"))[kind].detail)
 
     AuditEntry.objects.all().delete()
     assert alerts(admin_client)[kind].detail == ""

@@ -529,7 +529,7 @@ def enqueue_mails(seconds, rate):
     times = sorted(_random.uniform(0, seconds) for _ in range(round(seconds * rate)))
     began = time.monotonic()
     for moment in times:
-        time.sleep(max(began + moment - time.monotonic(), 0))
+        time.sleep(max(began + moment - time.monotonic(), 0))  # the workload's pace
         enqueue_quiet(f"quiet{next(_numbers) % 50}")
     return len(times)
 

@@ -32,7 +32,7 @@ SERVER_OPTIONS = {
 }
 README_SETTINGS = {"DEFAULTS": "0.9"}
 # Those in the README of the last release.
-RELEASED_SETTINGS = {"DEFAULTS": "0.8"}
+RELEASED_SETTINGS = {"DEFAULTS": "0.9"}
 
 
 class NotRun(Exception):

@@ -17,6 +17,7 @@ COMMITS = {
     "0.6.0": "4421166e",
     "0.7.0": "df9b330e",
     "0.8.0": "b45fb152",
+    "0.9.0": "76156916",
 }
 LAST_MIGRATIONS = {
     "0.1.0": "0002",
@@ -27,6 +28,7 @@ LAST_MIGRATIONS = {
     "0.6.0": "0021",
     "0.7.0": "0024",
     "0.8.0": "0024",
+    "0.9.0": "0026",
 }
 # The project of each in tests/install/released.
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}

@@ -21,15 +21,7 @@ from tests.support.skips import is_expected
 EXCUSED = Path(__file__).with_name("excused.toml")
 REASONS = ("reads internals", "reads wording", "expected a wrong result")
 # Private names that have changed since. The tests are rewritten, or whole files could not be imported.
-RENAMED = {
-    "dispatcher._earliest": "dispatcher._schedule.earliest",
-    "dispatcher._latest": "dispatcher._schedule.latest",
-    "dispatcher)._latest": "dispatcher)._schedule.latest",
-    "dispatcher._again_at": "dispatcher._schedule.again_at",
-    "dispatcher._due_at": "dispatcher._schedule.due_at",
-    "services.dispatcher._MORE_SECONDS": "polling.MORE_SECONDS",
-    "dispatcher._SPREAD_SECONDS": "dispatcher.STEP_SECONDS",
-}
+RENAMED = {}
 # These compare the release's own manual and layout with the code. Its manual's examples do run.
 LEFT_OUT = (
     "tests/conventions/test_import_direction.py",

@@ -40,13 +40,6 @@ def hold(context: Any, gate: str) -> int:
 
 
 @task(takes_context=True)
-async def hold_async(context: Any, gate: str) -> int:
-    with ledger.execution(context):
-        pass_gate(gate)
-    return ledger.worker_pid()
-
-
-@task(takes_context=True)
 def compute(context: Any, seconds: float) -> int:
     """Compute in Python, which passes the interpreter's lock around."""
     with ledger.execution(context):

@@ -32,15 +32,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     chosen = [PARTS[name] for name in options.part or PARTS if options.part or _belongs(name, options.quick)]
     started = time.monotonic()
     is_cut = False
-    digest = build.digest()
+    digest, checks = build.digest(), build.checks()
     with PrivateServer(options=OPTIONS) as server:
         runner = Runner(
             FOLDER / ("quick" if options.quick else "thorough" if options.thorough else ""),
-            build.name(server.version),
+            f"{build.name(server.version)} checks {checks}",
             lambda part: _database(server, part),
             options.quick,
             _say,
             lambda: build.digest() == digest,
+            runs_plain_tests=not options.no_plain_tests,
         )
         for part in chosen:
             if options.fresh or options.quick:
@@ -55,6 +56,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     failures = table.failures(results)
     print(f"\n{table.text(results)}\n")
     print(f"{failures} violations; {table.clock(time.monotonic() - started)}; {build.name(server.version)}")
+    if options.no_plain_tests:
+        print("left to the other gates: the plain tests of", ", ".join(p.name for p in chosen if p.plain))
     if is_cut:
         print("interrupted: the next run goes on from here" if not options.quick else "interrupted")
         return 130
@@ -87,6 +90,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--part", nargs="+", choices=PARTS, help="run these parts only")
     parser.add_argument("--fresh", action="store_true", help="forget earlier results of the chosen parts")
     parser.add_argument("--retry", action="store_true", help="run again what failed")
+    parser.add_argument("--no-plain-tests", action="store_true", help="leave out what other gates run")
     return parser
 
 

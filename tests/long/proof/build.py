@@ -9,6 +9,8 @@ from pathlib import Path
 import django
 import psycopg
 
+from tests.long.release.dependencies import Tree
+
 ROOT = Path(__file__).resolve().parents[3]
 PACKAGE = ROOT / "tenantfair"
 
@@ -21,6 +23,12 @@ def digest(package: Path = PACKAGE) -> str:
             found.update(f"{path.relative_to(package)}\0{path.stat().st_size}\0".encode())
             found.update(path.read_bytes())
     return found.hexdigest()[:12]
+
+
+def checks(root: Path = ROOT) -> str:
+    """Return a hash of the proof's own code, and of the tests and pages that it uses."""
+    tree = Tree(root)
+    return tree.digest(tree.needed_by(["tests/long/proof/__main__.py"]))
 
 
 def versions(postgresql: str) -> dict[str, str]:

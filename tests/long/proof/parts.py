@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from pathlib import Path
+
+from tests.long.proof import cases
 
 
 @dataclass(frozen=True)
 class Part:
-    """`module` has `rows(*, quick, done)`. A part that is `alone` keeps both cores busy, or measures time."""
+    """`module` has `rows(*, quick, done)`. A part that is `alone` keeps both cores busy, or measures time.
+
+    The `plain` units only run tests as `.ci/run` or the release check's variants do, at the same size.
+    """
 
     name: str
     module: str
     alone: bool = True
     in_quick: bool = True
+    plain: tuple[str, ...] = ()
 
 
 PARTS = {
@@ -20,10 +27,15 @@ PARTS = {
     for part in (
         # The longest of those that run two at a time come first.
         Part("schedules", "tests.long.interleavings.proof", alone=False),
-        Part("faults", "tests.long.faults.proof", alone=False),
-        Part("oracle", "tests.long.proof.oracle", alone=False),
-        Part("cases", "tests.long.proof.cases", alone=False),
-        Part("certificate", "tests.long.proof.certificate", alone=False),
+        Part("faults", "tests.long.faults.proof", alone=False, plain=("by tests",)),
+        Part("oracle", "tests.long.proof.oracle", alone=False, plain=("forgeries",)),
+        Part(
+            "cases",
+            "tests.long.proof.cases",
+            alone=False,
+            plain=tuple(Path(path).stem for path in cases.FILES),
+        ),
+        Part("certificate", "tests.long.proof.certificate", alone=False, plain=("builds", "races")),
         Part("shares", "tests.long.proof.shares", alone=False, in_quick=False),
         Part("scale", "tests.long.proof.scale", alone=False, in_quick=False),
         Part("mutants", "tests.long.mutants.proof", alone=False, in_quick=False),

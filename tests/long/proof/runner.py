@@ -48,6 +48,7 @@ class Runner:
     say: Callable[[Row], None] = lambda row: None
     is_same: Callable[[], bool] = lambda: True
     silence: float = SILENCE_SECONDS
+    runs_plain_tests: bool = True
     _running: list[subprocess.Popen[str]] = field(default_factory=list)
     _is_stopping: bool = False
 
@@ -112,7 +113,7 @@ class Runner:
             has_ended, has_changed = False, False
             try:
                 with process.stdin as units:
-                    json.dump(sorted(store.done()), units)
+                    json.dump(sorted(store.done().union(() if self.runs_plain_tests else part.plain)), units)
                 watch = _Watch(process, self.silence)
                 for line in rows:
                     watch.heard()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import signal
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from textwrap import dedent
 
@@ -119,6 +120,15 @@ def test_finished_units_are_not_run_again(make: Make, run: Run) -> None:
     run(make("yield row('1')\nyield row('2')\nraise ValueError"))
 
     assert units(run(make("yield from (row(unit) for unit in '123' if unit not in done)"))) == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize(("runs_plain_tests", "expected"), [(True, ["1", "2"]), (False, ["2"])])
+def test_plain_tests_are_left_out_only_on_request(
+    make: Make, run: Run, runs_plain_tests: bool, expected: list[str]
+) -> None:
+    part = replace(make("yield from (row(unit) for unit in '12' if unit not in done)"), plain=("1",))
+
+    assert units(run(part, runs_plain_tests=runs_plain_tests)) == expected
 
 
 def test_results_of_another_build_count_for_nothing(make: Make, run: Run) -> None:

@@ -1,56 +1,55 @@
-"""Runs what a release needs beyond `.ci/run`. A part that has passed on the same files is skipped."""
+"""Runs what a release needs beyond `.ci/run`. A part that has passed is skipped until its files change."""
 
 import argparse
-import hashlib
 import subprocess
 import sys
-from pathlib import Path
+import time
 
+from tests.long.release.parts import NAMES, parts
 from tests.support.releases import ROOT
-
-# The arguments of `make` for each part.
-PARTS = {
-    "variants": ["test-variants", "ARGS=--strict-skips"],
-    "last-release": ["test-last-release", "ARGS=-m 'not slow'"],
-    "last-release-long": ["test-last-release", "ARGS=-m slow"],
-    "matrix": ["test-matrix"],
-    "proof": ["proof"],
-    "soak": ["soak"],
-}
-
-
-def digest(root):
-    """Return a hash of the files that git does not ignore. Markdown is left to `.ci/run`."""
-    listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", ":!*.md"]
-    found = hashlib.sha256()
-    for name in sorted(subprocess.check_output(listing, cwd=root, text=True).split("\0")):
-        if (path := Path(root, name)).is_file():
-            found.update(name.encode() + hashlib.sha256(path.read_bytes()).digest())
-    return found.hexdigest()[:12]
 
 
 def main(arguments=None, root=ROOT):
     parser = argparse.ArgumentParser(prog="python -m tests.long.release", description=__doc__)
-    parser.add_argument("--part", action="append", choices=PARTS, help="run this part, even if it has passed")
+    parser.add_argument("--part", action="append", choices=NAMES, help="run this part, even if it has passed")
     chosen = parser.parse_args(arguments).part
-    passed = root / ".cache/release-check" / digest(root)
-    passed.mkdir(parents=True, exist_ok=True)
+    folder = root / ".cache/release-check"
+    folder.mkdir(parents=True, exist_ok=True)
+    known = parts(root)
+    # Each of these files stands for a pass, and holds its minutes.
+    passes = {name: folder / f"{name}-{part.fingerprint}" for name, part in known.items()}
+    results = {
+        name: f"passed earlier, in {path.read_text()} min" if path.exists() else "not run"
+        for name, path in passes.items()
+    }
 
-    failed = []
-    for name in chosen or [name for name in PARTS if not (passed / name).exists()]:
+    began, code = time.monotonic(), 0
+    for name in chosen or [name for name in NAMES if not passes[name].exists()]:
         print(f"== {name}", flush=True)
-        (passed / name).unlink(missing_ok=True)
-        # The caller's variables would narrow the part.
-        if (
-            subprocess.call(["make", "-s", "PART=", "ARGS=", "QUICK=", "SECONDS=", *PARTS[name]], cwd=root)
-            == 0
-        ):
-            (passed / name).touch()
+        passes[name].unlink(missing_ok=True)
+        has_passed, minutes = run(known[name], root)
+        if has_passed:
+            passes[name].write_text(minutes)
         else:
-            failed.append(name)
-    for name in PARTS:
-        print(f"{name}:", "FAILED" if name in failed else "passed" if (passed / name).exists() else "not run")
-    return 1 if failed else 0
+            code = 1
+        results[name] = f"{'passed' if has_passed else 'FAILED'} in {minutes} min"
+        print(f"{name}: {results[name]}", flush=True)
+    print(f"\nThe release check took {_minutes_since(began)} min.")
+    for name, result in results.items():
+        print(f"{name}: {result}")
+    return code
+
+
+def run(part, root):
+    """Return whether a part passes, and its minutes."""
+    began = time.monotonic()
+    # The caller's variables would narrow the part.
+    command = ["make", "-s", "PART=", "QUICK=", "SECONDS=", f"ARGS={part.arguments}", part.target]
+    return subprocess.call(command, cwd=root) == 0, _minutes_since(began)
+
+
+def _minutes_since(began):
+    return f"{(time.monotonic() - began) / 60:.1f}"
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 """Runs the last release's own tests against today's package. Arguments go to pytest.
 
+It leaves out the files that today's tests repeat, unless an argument names one, or is `--all`.
 A test may fail only if `excused.toml` gives the reason and the error. An excused test must not pass,
 and none may be skipped for want of a program.
 """
@@ -15,6 +16,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.long.release import moved_modules
+from tests.long.release.dependencies import Tree
+from tests.long.release.selection import FROM_TODAY, select
 from tests.support.releases import COMMITS, LAST_RELEASE, ROOT
 from tests.support.skips import is_expected
 
@@ -50,8 +53,7 @@ def check_out(folder):
     subprocess.run(["git", "-C", folder, "checkout", "--quiet", COMMITS[LAST_RELEASE]], check=True)
     shutil.rmtree(folder / "tenantfair")
     shutil.copytree(ROOT / "tenantfair", folder / "tenantfair", ignore=shutil.ignore_patterns("__pycache__"))
-    # Its tests of migrations compare their result with today's snapshot, and so need today's format.
-    for name in ("tests/sql/schema.sql", "tests/support/db/snapshot.py"):
+    for name in FROM_TODAY:
         shutil.copy(ROOT / name, folder / name)
     for path in (folder / "tests").rglob("*.py"):
         text = moved_modules.follow(path.read_text())
@@ -82,13 +84,25 @@ def _message(error):
     return "\n".join([error.get("message"), *re.findall(r"^E +(.*)", error.text or "", re.MULTILINE)])
 
 
+def repeated_today():
+    """Return the release's test files that need not run."""
+    release = Tree(ROOT, COMMITS[LAST_RELEASE])
+    selected = select(release, Tree(ROOT))
+    print(
+        f"{len(selected)} of the {len(release.tests)} test files of {LAST_RELEASE} are selected.", flush=True
+    )
+    return sorted(release.tests - selected)
+
+
 def main(arguments):
     allowed = excused(EXCUSED.read_text())
+    ignored = [*LEFT_OUT, *([] if "--all" in arguments else repeated_today())]
+    arguments = [each for each in arguments if each != "--all"]
     with TemporaryDirectory() as folder:
         clone, report = Path(folder, "release"), Path(folder, "report.xml")
         check_out(clone)
         command = [sys.executable, "-m", "pytest", f"--junitxml={report}", *arguments]
-        command += [f"--ignore={path}" for path in LEFT_OUT]
+        command += [f"--ignore={path}" for path in ignored]
         # A script that a test starts would otherwise find today's example project, which is installed.
         code = subprocess.call(command, cwd=clone, env=os.environ | {"PYTHONPATH": str(clone)})
         if code not in (0, 1):  # pytest has not run all tests

@@ -1,4 +1,4 @@
-"""The two gates fail when they should, and the release check resumes."""
+"""The two gates fail when they should."""
 
 import subprocess
 import sys
@@ -6,7 +6,6 @@ import sys
 import pytest
 
 from tests.long.release import last_release
-from tests.long.release.__main__ import PARTS, main
 from tests.support.releases import ROOT
 from tests.support.skips import EXPECTED
 
@@ -67,20 +66,3 @@ def test_an_excuse_names_its_error(excuse):
 def test_a_change_on_purpose_is_no_excuse():
     with pytest.raises(ValueError, match="excuses no test"):
         last_release.excused(last_release.EXCUSED.read_text() + '["changed on purpose"]')
-
-
-def test_the_release_check_repeats_only_what_has_not_passed_on_these_files(tmp_path, capfd):
-    def check(*arguments):
-        code = main(arguments, tmp_path)
-        return code, [line[3:] for line in capfd.readouterr().out.splitlines() if line.startswith("== ")]
-
-    subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
-    (tmp_path / ".gitignore").write_text(".cache\n")
-    (tmp_path / "Makefile").write_text("proof:\n\ttest -e .cache/fixed\n%:\n\ttrue\n")
-
-    assert check() == (1, list(PARTS))
-    (tmp_path / ".cache/fixed").touch()
-    assert check() == (0, ["proof"])
-    assert check("--part=soak") == (0, ["soak"])
-    (tmp_path / "new.py").touch()
-    assert check() == (0, list(PARTS))

@@ -1,0 +1,111 @@
+"""The release check repeats a part only if it has not passed on the files that it depends on."""
+
+import re
+import shlex
+import shutil
+import subprocess
+
+import pytest
+
+from tests.long import matrix
+from tests.long.proof import build
+from tests.long.release.__main__ import main
+from tests.long.release.dependencies import Tree
+from tests.long.release.parts import EXCUSED, NAMES, parts
+from tests.support.releases import ROOT
+
+OLD_TESTS = {"last-release", "last-release-long"}
+
+
+@pytest.fixture(scope="module")
+def clone(tmp_path_factory):
+    """Today's files with the history. Its `make` only fails the proof, until `.cache/fixed` exists."""
+    root = tmp_path_factory.mktemp("clone")
+    subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, root], check=True)
+    for name, content in Tree(ROOT).files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_bytes(content)
+    (root / "Makefile").write_text("proof:\n\ttest -e .cache/fixed\n%:\n\ttrue\n")
+    return root
+
+
+@pytest.fixture
+def edit(clone):
+    """Return a function that changes a file of the clone for this test."""
+    originals = {}
+
+    def append(name):
+        originals[name] = (clone / name).read_bytes()
+        (clone / name).write_bytes(originals[name] + b"\nedited = 1\n")
+
+    yield append
+    for name, content in originals.items():
+        (clone / name).write_bytes(content)
+    shutil.rmtree(clone / ".cache", ignore_errors=True)
+
+
+def test_the_check_resumes_and_reports_each_parts_minutes(clone, edit, capfd):
+    def check(*arguments):
+        code = main(arguments, clone)
+        said = capfd.readouterr().out
+        summary = re.findall(r"^(\S+): (.*) in \d+\.\d min$", said.partition("took")[2], re.MULTILINE)
+        return code, re.findall(r"^== (.*)", said, re.MULTILINE), dict(summary)
+
+    assert check() == (1, list(NAMES), dict.fromkeys(NAMES, "passed") | {"proof": "FAILED"})
+    (clone / ".cache/fixed").touch()
+    assert check() == (0, ["proof"], dict.fromkeys(NAMES, "passed earlier,") | {"proof": "passed"})
+    assert check("--part=soak")[:2] == (0, ["soak"])
+    edit("tenantfair/conf.py")
+    assert check()[:2] == (0, list(NAMES))
+
+
+def repeated_after(edit, clone, name):
+    before = parts(clone)
+    edit(name)
+    return {each for each, part in parts(clone).items() if part.fingerprint != before[each].fingerprint}
+
+
+def test_an_excuse_repeats_only_the_last_releases_tests(clone, edit):
+    assert repeated_after(edit, clone, EXCUSED) == OLD_TESTS
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("docs/tasks/recipes.md", {"recipes"}),
+        ("tests/long/processes/test_deaths.py", {"variants"}),
+        ("tests/long/matrix.py", {"matrix"}),
+        ("CHANGELOG.md", set()),
+    ],
+)
+def test_an_edit_repeats_only_the_parts_that_use_the_file(clone, edit, name, expected):
+    # The old tests are repeated as well if the edit selects more of them.
+    assert repeated_after(edit, clone, name) - OLD_TESTS == expected
+
+
+def test_the_proof_does_not_resume_after_an_edit_of_its_checks(clone, edit):
+    before = build.checks(clone)
+    edit(EXCUSED)
+    assert build.checks(clone) == before
+
+    assert "proof" in repeated_after(edit, clone, "tests/long/mutants/judge.py")
+    assert build.checks(clone) != before
+
+
+def test_each_test_file_is_in_one_of_the_two_parts_with_variants(clone):
+    known, tests = parts(clone), Tree(clone).tests
+    recipes, variants = (
+        tests - {word.removeprefix("--ignore=") for word in shlex.split(known[name].arguments)}
+        for name in ("recipes", "variants")
+    )
+
+    assert "tests/long/application/test_application.py" in recipes
+    assert recipes ^ variants == recipes | variants == tests
+
+
+def test_the_matrix_leaves_out_only_what_ci_runs_on_the_same_versions():
+    tests = ["tests/db", "tests/worker/loop"]
+
+    found = {each: matrix.beyond_ci(matrix.combination(each), tests) for each in matrix.COMBINATIONS}
+
+    assert found == dict.fromkeys(matrix.COMBINATIONS, tests) | {matrix.OLDEST: ["tests/worker/loop"]}

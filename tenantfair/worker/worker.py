@@ -9,6 +9,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager, nullcontext
 from datetime import timedelta
 from pathlib import Path
 from typing import Final
@@ -32,9 +33,9 @@ from tenantfair.worker.databases import Databases
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.startup import preflight, reserve_split
+from tenantfair.worker.system import allocator
 from tenantfair.worker.system.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 from tenantfair.worker.system.lease_table import LeaseTable
-from tenantfair.worker.system.memory import resident_bytes
 from tenantfair.worker.system.metrics_server import MetricsServer
 from tenantfair.worker.system.project_metrics import open_server
 from tenantfair.worker.system.signals import StopRequests
@@ -197,7 +198,8 @@ class Worker:
             share = self.config.concurrency / self._whole.concurrency
             with self._requests, pools.fitted_to(self.config.concurrency, share), serving:
                 preflight.check_frameworks(self.config)
-                return self._work()
+                with self._returning_memory():
+                    return self._work()
         finally:
             self._requests.close()
             self.finished.set()
@@ -260,6 +262,11 @@ class Worker:
         """Whether the process has to end, because a task has damaged it or its supervisor is gone."""
         return self._databases.is_damaged or self._databases.retiring_since is not None
 
+    def _returning_memory(self) -> AbstractContextManager[None]:
+        # In another thread, the worker is the guest of a process with other work, such as a web server.
+        is_main = threading.current_thread() is threading.main_thread()
+        return allocator.returning_memory() if is_main and self.config.pool == "threads" else nullcontext()
+
     def _work(self) -> int:
         code = EXIT_FORCED
         try:
@@ -308,7 +315,10 @@ class Worker:
             self._runtimes = [*self._runtimes, runtime]
             runtime.start()
             queues = f" for the queues {', '.join(config.queues)}" if config.queues else ""
-            unit = "reserved threads" if config.part == "reserve" else config.pool
+            one = {"threads": "thread", "processes": "process"}[config.pool]
+            unit = one if config.concurrency == 1 else config.pool
+            if config.part == "reserve":
+                unit = f"reserved {unit}"
             message, alias = f"Worker %s started on %r with %d {unit}%s", state.config.using
             with config.naming_database(alias):
                 self._log.info("worker_started", message, config.worker_id, alias, config.concurrency, queues)
@@ -334,7 +344,7 @@ class Worker:
         has_started_tasks = any(runtime.dispatcher.has_started_tasks for runtime in self._runtimes)
         if self.config.max_rss is None or self.config.pool == "processes" or not has_started_tasks:
             return
-        if (size := resident_bytes()) > self.config.max_rss:
+        if size := allocator.size_above(self.config.max_rss):
             self._is_too_large = True
             self._databases.stop_claiming()
             message = "Worker %s uses %d MiB, more than its limit, and claims no more"

@@ -27,6 +27,7 @@ from tenantfair.worker.loop.attempt import Conclude, LoopAttempt
 from tenantfair.worker.loop.shared import SharedLoop
 from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest, Turn
+from tenantfair.worker.system import allocator
 
 _CHECK_SECONDS: Final = 0.2
 # A check that comes this long after the last was held up by the GIL or the system, as the loop may be.
@@ -105,6 +106,7 @@ class Host:
 
     def _forget(self, attempt: LoopAttempt) -> None:
         self._attempts.discard(attempt)
+        allocator.note_task_end()
         self._stop_if_done()
 
     @property

@@ -39,6 +39,7 @@ from tenantfair.worker.config import WorkerConfig, logger, worker_log
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.coroutines import Coroutines
+from tenantfair.worker.system import allocator
 from tenantfair.worker.task_processes.isolator import Isolator
 
 # The error of an attempt that leaves no outcome at all.
@@ -258,6 +259,7 @@ class Executor:
             with self._lock:
                 self._jobs -= 1
             job.completer.conclude(held, outcome, time.monotonic() - started)
+            allocator.note_task_end()
         return outcome
 
     def _attempt(self, job: _Job, slot: _Slot) -> Outcome:

@@ -36,7 +36,7 @@ from tenantfair.metrics import store
 from tenantfair.runs import Outcome
 from tenantfair.runs.attempts.progress import Report
 from tenantfair.telemetry.logs import naming_database
-from tenantfair.worker.system.memory import resident_bytes
+from tenantfair.worker.system import allocator
 from tenantfair.worker.system.signals import StopRequests
 from tenantfair.worker.task_processes import messages
 from tenantfair.worker.task_processes.messages import Declined, Order, Request, Setup
@@ -79,6 +79,8 @@ class Child:
                 setup = setup._replace(max_tasks=setup.max_tasks or tasks, max_rss=setup.max_rss or size)
             self._setup = setup
             stack.enter_context(leftovers.watching())
+            if not setup.is_single_use:
+                stack.enter_context(allocator.returning_memory())
             stack.callback(self._idle.discard)
             stops.install()
             self._send(__version__)
@@ -88,6 +90,7 @@ class Child:
                 stops.install()
                 self._is_busy = False
                 self._send(answer)
+                allocator.note_task_end()
 
     def _answer(self, order: Order) -> Declined | messages.Ended:
         setup, control = self._setup, self._monitor.control
@@ -108,7 +111,9 @@ class Child:
         if isinstance(outcome, Declined):
             return outcome
         self._attempts += 1
-        is_used_up = self._attempts == setup.max_tasks or (setup.max_rss and resident_bytes() > setup.max_rss)
+        is_used_up = self._attempts == setup.max_tasks or (
+            setup.max_rss and allocator.size_above(setup.max_rss)
+        )
         return messages.Ended(outcome, store.take(), must_exit, bool(is_used_up))
 
     def _execute(self, order: Order) -> Outcome:

@@ -170,13 +170,13 @@ class WorkloadEnvironment:
         """Return a client that runs the last release, with that release's migrations."""
         return self._client(sys.executable, "ours", self._released(), BENCH_SETTINGS=json.dumps(settings))
 
-    def quick_start(self, *, released=False, adapter="ours", **more):
+    def quick_start(self, *, released=False, adapter="ours", python=sys.executable, **more):
         """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair."""
         variables = {
             "BENCH_SETTINGS": json.dumps((RELEASED_SETTINGS if released else README_SETTINGS) | more),
             "BENCH_DEFAULTS": "1",
         }
-        return self._client(sys.executable, adapter, self._released() if released else ROOT, **variables)
+        return self._client(python, adapter, self._released() if released else ROOT, **variables)
 
     def _released(self):
         folder = self.folder / "release"
@@ -191,10 +191,13 @@ class WorkloadEnvironment:
         """Return a client of the working tree and one of the last release."""
         return self.ours(**settings), self.release(**settings)
 
-    def rival(self, adapter, **variables):
+    def peers_python(self):
         if not PEERS_PYTHON.exists():
             raise NotRun("needs the environment that `make bench-peers` installs")
-        return self._client(PEERS_PYTHON, adapter, **variables)
+        return PEERS_PYTHON
+
+    def rival(self, adapter, **variables):
+        return self._client(self.peers_python(), adapter, **variables)
 
     def celery(self, adapter, broker):
         """Return a client with the Celery of this environment, so that every broker gets the same version."""

@@ -8,7 +8,7 @@ from statistics import median
 from typing import NamedTuple
 
 from tenantfair.conf import MAX_CAP
-from tests.benchmarks import ageing, computing, fairness, wide, workers
+from tests.benchmarks import ageing, computing, fairness, memory, wide, workers
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 
@@ -165,6 +165,7 @@ WORKLOADS = {
     "prefork": lambda bench: computing.beside_prefork(bench, start_redis(bench)),
     "fairness": lambda bench: fairness.compare(bench, start_redis(bench)),
     "wide-peers": wide.beside_procrastinate,
+    "memory": lambda bench: memory.compare(bench, start_redis(bench)),
     "queries": queries,
     "ageing": ageing.beside_procrastinate,
     "locks": locks,

@@ -41,7 +41,7 @@ def test_sides_alternate_and_the_warm_up_is_dropped():
 def test_small_workloads_print_their_rows(capsys, monkeypatch, tmp_path):
     monkeypatch.setattr(harness, "PEERS_PYTHON", tmp_path / "missing")
     monkeypatch.setattr(workloads, "CALLS", 2)
-    names = ["capped", "options", "worker", "memory", "crash", "cancel", "isolation", "batch", "shapes"]
+    names = ["capped", "options", "worker", "size", "crash", "cancel", "isolation", "batch", "shapes"]
 
     main(["--scale=0.005", *(f"--only={name}" for name in names)])
 

@@ -221,13 +221,18 @@ def running_worker(bench, client, *arguments):
         yield worker, log
 
 
-def wait_until_ready(client, worker, log, enqueue, *commands):
-    """Wait until all of a new worker is up, and has run a task of `enqueue`. Leave the log empty."""
+def wait_until_whole(client, worker, *commands):
+    """Wait until all processes of a new worker are up."""
     deadline = time.monotonic() + _PATIENCE_SECONDS
     while not client.is_whole(*commands):
         if time.monotonic() > deadline:
             raise worker.failure("did not start its reserve")
         time.sleep(0.1)
+
+
+def wait_until_ready(client, worker, log, enqueue, *commands):
+    """Wait until all of a new worker is up, and has run a task of `enqueue`. Leave the log empty."""
+    wait_until_whole(client, worker, *commands)
     log.write_text("")
     getattr(client, enqueue)("first")
     _wait_for(log, 1, worker)

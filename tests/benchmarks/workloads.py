@@ -335,7 +335,7 @@ def limits(bench):
     yield ratio("a claim beside a queue at its limit", beside, "without", new)
 
 
-def memory(bench):
+def size(bench):
     sides = (partial(workers.measure_memory, bench, client) for client in bench.both())
     new, old = bench.alternate(*sides, rounds=2)
     yield ratio("PSS of all of a worker's processes", new, LAST_RELEASE, old, "MB", at_most=1 + NOISE)
@@ -392,7 +392,7 @@ _WORKERS = (
     changes,
     connections,
     limits,
-    memory,
+    size,
     crash,
     pool,
     idle,

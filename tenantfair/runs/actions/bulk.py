@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, fields, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
@@ -19,7 +20,7 @@ from django.db.models import QuerySet
 from django.db.models.functions import Now
 
 from tenantfair import audit, databases
-from tenantfair.compat import AnyTask, Task
+from tenantfair.compat import AnyTask, Task, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.core import values
 from tenantfair.core.task_options import UniqueKey
@@ -37,7 +38,7 @@ from tenantfair.runs.outcomes import UNSET
 from tenantfair.runs.reading.owners import Owner
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, Word, ids_in_states, in_states
 from tenantfair.runs.successors import serial_keys
-from tenantfair.tenants import is_request_without_tenant
+from tenantfair.tenants import TENANTLESS, current_tenant, is_request_without_tenant
 
 BATCH_SIZE: Final = 1_000
 # The pauses, in seconds, before each further try of the runs that were locked.
@@ -92,7 +93,8 @@ def cancel_many(
     Only the runs that match at the start are changed. Each batch is a transaction of its own, unless the
     caller has one open. `progress` gets the result so far at the start and after each batch.
 
-    In a request without a tenant, `tenant_id=None` raises `InvalidTenant`, unless the user is staff.
+    In a request without a tenant, `tenant_id=None` raises `InvalidTenant`, unless the user is staff. It also
+    does while django-tenants' schema or `OPTIONS["tenant"]` names a tenant and `current_tenant()` is None.
 
     With `tenant_id` as the only filter, the tenant's open batches of runs are cancelled first, so that no
     stage and no `on_failure` run follows. The runs of `on_end` tasks are spared, unless `task` names them.
@@ -177,10 +179,25 @@ def _change_matching(
 
 def _refuse_lost_tenant() -> None:
     """Keep `tenant_id=current_tenant()` in a customer's view from selecting the runs of all tenants."""
-    if get_settings().has_tenants and is_request_without_tenant():
+    if not get_settings().has_tenants:
+        return
+    if is_request_without_tenant():
         raise InvalidTenant(
             "tenant_id is None, and this request has no tenant. To act on all tenants, leave tenant_id out"
         )
+    if any(map(_names_tenant_by_itself, task_backends)):
+        raise InvalidTenant(
+            "tenant_id is None, but django-tenants' schema or OPTIONS['tenant'] names a tenant, which"
+            " current_tenant() does not return. Pass that tenant. To act on all tenants, leave tenant_id out"
+        )
+
+
+def _names_tenant_by_itself(alias: str) -> bool:
+    """Return whether a task backend would enqueue for a tenant although none is current."""
+    with suppress(Exception):  # a callable that was written for requests need not work elsewhere
+        default_tenant = getattr(task_backends[alias], "default_tenant", current_tenant)
+        return current_tenant() is None and default_tenant() not in (None, "", TENANTLESS)
+    return False
 
 
 def cancel_batches(

@@ -263,6 +263,29 @@ FILES = {
                 runs.cancel_many(unique_key="cancelled")
                 return [heard, connection.schema_name]
 
+        def cancel_many_in_a_view():
+            from tenantfair.exceptions import InvalidTenant
+            from tenantfair.tenants import current_tenant
+
+            def left():
+                unfinished = Run.objects.filter(unique_key="bulk", status="running")
+                return sorted(unfinished.values_list("tenant_id"))
+
+            for tenant in ("acme", "globex"):
+                runs.enqueue(tasks.where, tenant_id=tenant, unique_key="bulk")
+            found = {"refused": []}
+            found["in public"] = runs.cancel_many(tenant_id=None, unique_key="bulk", dry_run=True).matched
+            with schema_context("acme"):
+                for action in (runs.cancel_many, runs.retry_many):
+                    try:
+                        action(tenant_id=current_tenant(), unique_key="bulk")
+                    except InvalidTenant:
+                        found["refused"].append(len(left()))
+                runs.cancel_many(tenant_id=connection.schema_name, unique_key="bulk")
+                found["by the guide"] = left()
+                call_command("tenantfair_cancel", "--unique-key=bulk", "--no-input")
+                return found | {"by the command": left()}
+
         def cancel_with_a_context_that_resets():
             from contextlib import contextmanager
             from tenantfair.contrib.django_tenants import DjangoTenantsBackend
@@ -410,6 +433,16 @@ def test_a_tenant_is_created_and_migrated_back_inside_a_transaction(project):
 @pytest.mark.parametrize("scene", ["cancel_in_acme", "cancel_with_a_context_that_resets"])
 def test_a_cancel_is_announced_in_each_runs_schema(project, scene):
     assert project.evaluate(scene) == [["acme", "public", "globex"], "acme"]
+
+
+@pytest.mark.parametrize("settings", ["settings", "recipe_settings"])
+def test_none_selects_no_runs_in_a_customers_schema(project, settings):
+    assert project.evaluate("cancel_many_in_a_view", settings) == {
+        "in public": 2,
+        "refused": [2, 2],
+        "by the guide": [["globex"]],
+        "by the command": [],
+    }
 
 
 def test_a_tenant_is_created_in_a_test_case(project):

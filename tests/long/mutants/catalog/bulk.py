@@ -10,6 +10,14 @@ MUTANTS = (
         "runs/actions/test_bulk.py::test_a_bad_filter_or_none_is_refused",
     ),
     Mutant(
+        "bulk-lost-tenant",
+        "While a backend names a customer, `tenant_id=None` does not select the runs of all tenants.",
+        PythonFunction(
+            "tenantfair.runs.actions.bulk._names_tenant_by_itself", "current_tenant() is None", "False"
+        ),
+        "runs/actions/test_lost_tenants.py::test_none_is_refused_while_a_backend_names_a_customer",
+    ),
+    Mutant(
         "bulk-recheck",
         "A batch changes only the runs that still match.",
         PythonFunction(

@@ -11,18 +11,22 @@ from typing import Any, Final
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.apps import apps
-from django.conf import settings
 from django.core import checks
 from django.db import router
 from django.db.models import BigIntegerField, Func
-from django_tenants.routers import TenantSyncRouter
-from django_tenants.utils import get_tenant_model, get_tenant_types, has_multi_type_tenants
+from django_tenants.utils import get_tenant_model
 
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import AnyTask, InvalidTaskBackend
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
-from tenantfair.db.tenant_schemas import is_task_starting, public_schema, schema_restored, tenant_connection
+from tenantfair.db.tenant_schemas import (
+    is_task_starting,
+    is_tenant_app,
+    public_schema,
+    schema_restored,
+    tenant_connection,
+)
 from tenantfair.exceptions import InvalidTenant, SchemaNotReady
 from tenantfair.tenants import TENANTLESS, Tenantless, chosen_tenant
 
@@ -94,7 +98,7 @@ class DjangoTenantsBackend(TenantFairBackend):
             yield _NOT_SET_UP
         if "tenant" in self.options:
             yield "the schema is the tenant with this backend: remove OPTIONS['tenant']"
-        if TenantSyncRouter().app_in_list("tenantfair", _tenant_apps()):
+        if is_tenant_app("tenantfair"):
             yield "tenantfair belongs in SHARED_APPS only: no worker claims runs in a tenant's schema"
 
 
@@ -125,10 +129,3 @@ def _require_ready(alias: str, schema_oid: int | None) -> None:
     if lacking := Database(alias).rows("borrowed_tables", {"tables": tables, "schema": schema_oid}):
         raise SchemaNotReady(f"the tenant's schema has no table {lacking[0][0]} yet")
     _ready.add(schema_oid)
-
-
-def _tenant_apps() -> list[str]:
-    if not has_multi_type_tenants():
-        return list(getattr(settings, "TENANT_APPS", ()))
-    kinds = get_tenant_types()
-    return [app for name, kind in kinds.items() if name != public_schema() for app in kind["APPS"]]

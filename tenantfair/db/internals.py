@@ -21,6 +21,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.adapt import AdaptersMap
 
 from tenantfair.compat import TaskResult
+from tenantfair.db import content_types
 
 
 class Use(NamedTuple):
@@ -41,6 +42,8 @@ def _used() -> Iterator[Use]:
         " queries_logged run_on_commit validate_no_broken_transaction",
         lambda kind: kind(dict(connections.settings["default"])),
     )
+    if content_types.are_per_schema():
+        yield Use(content_types.MANAGER, "_cache", lambda kind: kind())
     yield Use("django.core.management.base.OutputWrapper", "_out", lambda kind: kind(StringIO()))
     yield Use(
         "django.db.backends.base.schema.BaseDatabaseSchemaEditor",

@@ -7,6 +7,7 @@ from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, Final, ParamSpec, TypeVar
 
+from django.apps import apps
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
 
@@ -29,6 +30,16 @@ def tenant_connection() -> Any:
         return None
     connection = connections[getattr(settings, "TENANT_DB_ALIAS", DEFAULT_DB_ALIAS)]
     return connection if has_schemas(connection) else None
+
+
+def is_tenant_app(name: str) -> bool:
+    """Return whether django-tenants creates the tables of the app `name` in the schemas of tenants."""
+    listed = list(getattr(settings, "TENANT_APPS", ()))
+    if getattr(settings, "HAS_MULTI_TYPE_TENANTS", False):
+        kinds = getattr(settings, "TENANT_TYPES", {})
+        listed = [app for key, kind in kinds.items() if key != public_schema() for app in kind["APPS"]]
+    configs = [type(config) for config in apps.get_app_configs() if config.name == name]
+    return any(name in listed or f"{kind.__module__}.{kind.__name__}" in listed for kind in configs)
 
 
 def has_schemas(connection: Any) -> bool:

@@ -27,6 +27,7 @@ from django.db.backends.signals import connection_created
 
 from tenantfair import process_table
 from tenantfair.conf import get_settings
+from tenantfair.db import content_types
 from tenantfair.db.tenant_schemas import with_current_schema
 from tenantfair.execution.leftovers import owners, processes, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
@@ -145,6 +146,8 @@ class _Hooks:
             self._users += 1
             if self._users > 1:
                 return
+            # From here on, threads can be in different schemas.
+            content_types.cache_by_schema()
             for receiver in _RECEIVERS:
                 connection_created.connect(receiver)
             for holder, name, wrapper in _WRAPPERS:

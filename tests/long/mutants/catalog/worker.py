@@ -4,6 +4,12 @@ from tests.long.mutants.mutant import Mutant, PythonFunction, SqlStatement
 
 MUTANTS = (
     Mutant(
+        "content-types-by-schema",
+        "With django-tenants, a task gets the content types of its own schema.",
+        PythonFunction("tenantfair.db.content_types._key", "(alias, schema)", "alias"),
+        "db/test_content_types.py::test_each_schema_gets_its_own_ids_and_asks_for_them_once",
+    ),
+    Mutant(
         "heartbeat-renews",
         "A heartbeat extends the lease.",
         SqlStatement("heartbeat_leases", "greatest(run.claimed_at, clock_timestamp())", "run.claimed_at"),

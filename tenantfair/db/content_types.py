@@ -1,0 +1,73 @@
+"""Keeps the cached content types of django-tenants' schemas apart.
+
+Django has one cache of them for the whole process, which django-tenants clears at each switch of schema.
+That is not enough where threads are in different schemas: one would fill the cache for all others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, MutableMapping
+from pkgutil import resolve_name
+from typing import Any, Final
+
+from django.db import connections
+
+from tenantfair.db.tenant_schemas import is_tenant_app, tenant_connection
+
+MANAGER: Final = "django.contrib.contenttypes.models.ContentTypeManager"
+
+
+def are_per_schema() -> bool:
+    """Return whether each tenant's schema has its own content types, and so its own ids for them."""
+    return is_tenant_app("django.contrib.contenttypes") and tenant_connection() is not None
+
+
+def cache_by_schema() -> None:
+    """Make Django cache content types by schema from now on, unless the project has replaced that cache."""
+    # On the class, because `db_manager()` makes copies of a manager, which the project may have kept.
+    if are_per_schema() and not hasattr(manager := resolve_name(MANAGER), "_cache"):
+        manager._cache = property(_get_cache, _set_cache)
+
+
+def _get_cache(manager: object) -> Any:
+    try:
+        cache = vars(manager)["_cache"]
+    except KeyError:
+        raise AttributeError("_cache") from None
+    return _BySchema(cache) if type(cache) is dict else cache
+
+
+def _set_cache(manager: object, cache: object) -> None:
+    vars(manager)["_cache"] = cache.entries if isinstance(cache, _BySchema) else cache
+
+
+class _BySchema(MutableMapping[Any, Any]):
+    """A view of a manager's cache, in which an alias stands for the schema that it has in this thread."""
+
+    def __init__(self, entries: dict[Any, Any]) -> None:
+        self.entries = entries
+
+    def __getitem__(self, alias: Any) -> Any:
+        return self.entries[_key(alias)]
+
+    def __setitem__(self, alias: Any, value: Any) -> None:
+        self.entries[_key(alias)] = value
+
+    def __delitem__(self, alias: Any) -> None:
+        del self.entries[_key(alias)]
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(list(self.entries))
+
+    def __len__(self) -> int:
+        return len(self.entries)
+
+    def clear(self) -> None:
+        """Forget all schemas. Each switch does that, so the cache holds only those that threads are in."""
+        self.entries.clear()
+
+
+def _key(alias: Any) -> Any:
+    # A project that has wrapped the manager's methods may use keys of its own.
+    schema = getattr(connections[alias], "schema_name", None) if alias in connections.settings else None
+    return alias if schema is None else (alias, schema)

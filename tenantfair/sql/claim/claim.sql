@@ -42,7 +42,10 @@ SELECT
     (run).poisoned_at,
     (run).poison_reason,
     CASE
+        -- `at` was read before the wait for the lock, so it can miss a pause that came before the run was due or its
+        -- lease had expired. The function reads the pauses again, which would be too slow for every run.
         WHEN at.paused_tasks ? (run).task_path
+            OR (run).claim_token IS NOT NULL AND (claimed.eligible_at > at.began OR claimed.work_class = 'expired')
         THEN tenantfair_set_aside(claimed.run_id, claimed.eligible_at, claimed.work_class)
     END AS is_set_aside,
     -- the call
@@ -91,6 +94,9 @@ CROSS JOIN LATERAL (SELECT tenantfair_claimed_run(claimed.run_id) AS run) AS sto
 LEFT JOIN LATERAL (
     {{ run_payloads }}
     WHERE (run).claim_token IS NOT NULL AND pg_column_size(run) <= {{ payload_budget }}
+        -- The tenant's isolation is from before the wait too. If a run came back meanwhile, as from a dead worker, its
+        -- tenant may have just been marked, so claimed_payloads reads these later.
+        AND (claimed.eligible_at <= at.began OR (run).enqueued_at > at.began)
     OFFSET 0
 ) AS payloads ON true
 WHERE CASE

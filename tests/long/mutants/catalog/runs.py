@@ -92,6 +92,18 @@ MUTANTS = (
         "claim/test_large_answers.py::test_the_answer_to_a_workers_largest_claim_fits_into_a_socket_buffer",
     ),
     Mutant(
+        "pause-during-wait",
+        "A run that is enqueued after the pause of its task does not start, although the claim began before both.",
+        SqlStatement("claim", "claimed.eligible_at > at.began OR", ""),
+        "claim/test_clock.py::test_a_run_that_follows_a_pause_of_its_task_during_the_wait_does_not_start",
+    ),
+    Mutant(
+        "mark-during-wait",
+        "A run that is given back after its tenant was marked is isolated, although the claim began before both.",
+        SqlStatement("claim", "claimed.eligible_at <= at.began", "true"),
+        "claim/test_clock.py::test_a_run_that_is_given_back_during_the_wait_has_the_new_mark_of_its_tenant",
+    ),
+    Mutant(
         "payloads-fenced",
         "A lease that has ended before its payloads are read is dropped.",
         SqlStatement("claimed_payloads", "AND run.claim_token IS NOT DISTINCT FROM lease.claim_token", ""),

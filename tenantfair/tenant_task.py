@@ -40,7 +40,13 @@ else:
 T = TypeVar("T", bound=AnyTask)
 
 # The methods that people know from other queues.
-_INSTEAD_OF: Final = {"delay": "enqueue(...)", "apply_async": "using(...).enqueue(...)"}
+_INSTEAD_OF: Final = {
+    "apply_async": "using(...).enqueue(...)",
+    "defer": "enqueue(...)",
+    "delay": "enqueue(...)",
+    "schedule": "using(run_after=...).enqueue(...)",
+    "send": "enqueue(...)",
+}
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)

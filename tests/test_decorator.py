@@ -95,8 +95,13 @@ def test_an_unlisted_queue_is_told_the_setting():
 
 @pytest.mark.parametrize(
     ("name", "message"),
-    [("delay", r"double\.enqueue\("), ("apply_async", r"double\.using\("), ("other", "attribute 'other'$")],
+    [
+        *((name, r"double\.enqueue\(") for name in ("delay", "send", "defer")),
+        *((name, r"double\.using\(.*\)\.enqueue\(") for name in ("apply_async", "schedule")),
+        ("other", "attribute 'other'$"),
+    ],
 )
-def test_celerys_methods_are_missing_and_name_their_counterparts(name, message):
+def test_the_methods_of_other_queues_are_missing_and_name_their_counterparts(name, message):
+    assert not hasattr(double, name)
     with pytest.raises(AttributeError, match=message):
         getattr(double, name)

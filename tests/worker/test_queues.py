@@ -135,6 +135,38 @@ def test_a_bad_argument_is_a_value_error(options):
         Worker(**options)
 
 
+@pytest.mark.parametrize("listed", [[], ["default"]])
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [
+        ("mail,imports", "Write --queue mail --queue imports"),
+        ("mail, imports,", "Write --queue mail --queue imports"),
+        ("*", "Leave out --queue to serve all queues"),
+        ("mail.*", "repeat it for each queue"),
+    ],
+)
+def test_a_list_or_a_pattern_is_one_name_with_a_warning_that_has_the_flags(
+    settings, caplog, listed, name, advice
+):
+    settings.TASKS = {"default": {**settings.TASKS["default"], "QUEUES": listed}}
+    config = Worker(queues=[name]).config
+
+    preflight.check_queues(config)
+
+    (record,) = caplog.records
+    assert (config.queues, record.levelname, advice in record.message) == ((name,), "WARNING", True)
+
+
+@pytest.mark.parametrize("name", ["a,b", "*"])
+def test_a_listed_queue_with_such_a_name_is_served_without_a_warning(settings, caplog, name):
+    settings.TASKS = {"default": {**settings.TASKS["default"], "QUEUES": ["default", name]}}
+    run_id = runs.enqueue(tasks.echo, tenant_id="acme", queue_name=name)
+
+    assert Worker(queues=[name], until_idle=True, listen=False).run() == 0
+
+    assert (runs.get(run_id).state, "one queue" in caplog.text) == ("completed", False)
+
+
 def test_a_queue_that_no_backend_has_is_a_warning(settings, caplog):
     config = Worker(queues=["mail", "mial"]).config
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import logging
 import os
+import shlex
+import socket
 import sys
 from dataclasses import replace
 from typing import Final
@@ -13,7 +15,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from tenantfair import frameworks
 from tenantfair.conf import LEAVE_FIFO, doubtful_retention
-from tenantfair.core.values import queue_problem
+from tenantfair.core.values import listed_queues, queue_problem
 from tenantfair.db import Database, internals
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution.sessions import pools
@@ -75,7 +77,13 @@ def check_libraries(config: WorkerConfig) -> None:
 
 
 def check_interpreter(config: WorkerConfig) -> None:
-    """Warn if threads inherit their starter's context, and with it the current tenant."""
+    """Warn of green threads, and of threads that inherit their starter's context with its tenant."""
+    if (library := socket.socket.__module__.partition(".")[0]) in ("gevent", "eventlet"):
+        _warn(
+            config,
+            f"{library} has patched this process, which workers do not support. Task processes then fail, so"
+            " a crash or a time limit can poison healthy runs. Apply the patch only in your web processes",
+        )
     if getattr(sys.flags, "thread_inherit_context", False):  # from Python 3.14 on
         _warn(
             config,
@@ -133,8 +141,21 @@ def check_queues(config: WorkerConfig) -> None:
     if config.settings.engine != "tenant_fair":
         raise ConfigurationError(f"the FIFO engine serves all queues: leave out --queue, or {LEAVE_FIFO}")
     for name in config.queues:
-        if problem := queue_problem(name):
+        if problem := _misread_queue(name) or queue_problem(name):
             _warn(config, problem)
+
+
+def _misread_queue(name: str) -> str | None:
+    """Return which flags to write if a name looks like a pattern or a list, and no backend lists it."""
+    if not ("*" in name or "," in name) or name in listed_queues():
+        return None
+    if "*" in name:
+        return (
+            f"{name!r} is the name of one queue, and no pattern. Leave out --queue to serve all queues, or"
+            " repeat it for each queue"
+        )
+    flags = " ".join(f"--queue {shlex.quote(part)}" for part in name.replace(",", " ").split())
+    return f"{name!r} is the name of one queue, and no list. Write {flags or '--queue for each queue'}"
 
 
 def check_reserve(config: WorkerConfig) -> None:

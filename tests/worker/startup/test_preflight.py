@@ -1,5 +1,6 @@
 """Rules about settings that only a starting worker can check."""
 
+import re
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -7,11 +8,13 @@ import pytest
 from django.db import connections, transaction
 from django.utils import timezone
 
+from tenantfair import runs
 from tenantfair.db import internals
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tenantfair.worker.startup import preflight
+from tests.support.tasks import echo
 from tests.support.worker_parts import run_until_idle
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -85,6 +88,22 @@ def test_a_worker_warns_of_a_short_lease(settings, caplog, seconds):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "LEASE_SECONDS": seconds}
     run_until_idle()
     assert ("LEASE_SECONDS is" in caplog.text) == (seconds < 15)
+
+
+@pytest.mark.parametrize(
+    ("module", "named"),
+    [("gevent._socket3", ["gevent"]), ("eventlet.greenio.base", ["eventlet"]), ("socket", [])],
+)
+def test_a_worker_with_green_sockets_warns_and_works(monkeypatch, caplog, module, named):
+    """Each library's patch replaces `socket.socket` with a class of that module."""
+    patched = SimpleNamespace(socket=type("socket", (), {"__module__": module}))
+    monkeypatch.setattr(preflight, "socket", patched)
+    run_id = runs.enqueue(echo, tenant_id="acme")
+
+    run_until_idle()
+
+    assert re.findall(r"WARNING .* (\w+) has patched this process", caplog.text) == named
+    assert runs.get(run_id).state == "completed"
 
 
 @pytest.mark.parametrize("inherits", [0, 1])

@@ -131,7 +131,10 @@ class Explanation:
         if advice := _advice_for_obstacle(self):
             return advice
         if self.last_error == SCHEMA_ERROR_CLASS and self.reason == "scheduled":
-            return _("If nothing is creating that schema, create and migrate it.")
+            return _(
+                "If nothing is creating that schema, create and migrate it. If it still lacks a table, see"
+                " “Add a shared app to the tenants” in the manual."
+            )
         if self.lease_expired and self.reason == "waiting":
             return _("Check that the run has stopped, then reap its lease.")
         if self.awaits_key:

@@ -118,6 +118,17 @@ FILES = {
             work()
             return [users("public"), users("globex")]
 
+        def after_an_interrupted_attempt():
+            from customers.tasks import create_schema
+
+            row_only("stark")
+            connection.cursor().execute("CREATE SCHEMA stark")
+            migrate("stark", "contenttypes")
+            create_schema.using(tenant=runs.TENANTLESS).enqueue("stark")
+            work()
+            jobs.create_owner.using(tenant="stark").enqueue("tony")
+            return [work(), users("public"), users("stark")]
+
         def in_one_transaction():
             from customers.sign_up import sign_up
 
@@ -176,6 +187,10 @@ def test_a_run_waits_without_a_failure_until_its_schema_has_the_tables(project):
 
 def test_the_manuals_sign_up_creates_the_schema_in_a_task(project):
     assert project.evaluate("by_the_manual") == [[], ["bob"]]
+
+
+def test_the_manuals_task_finishes_a_schema_whose_migration_was_interrupted(project):
+    assert project.evaluate("after_an_interrupted_attempt") == [["Completed"], [], ["tony"]]
 
 
 def test_the_manuals_sign_up_creates_the_first_user_in_the_new_schema(project):

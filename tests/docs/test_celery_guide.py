@@ -2,11 +2,17 @@
 
 import re
 import shlex
+from datetime import UTC, datetime, timedelta
 from textwrap import dedent
+from zoneinfo import ZoneInfo
 
 import pytest
+from celery import Celery
+from celery.schedules import crontab
 
 from tenantfair.management.values import size
+from tenantfair.periodic.schedules import Cron
+from tenantfair.worker import Worker
 from tests.install.projects.project import project_of
 from tests.support.celery_guide import GUIDE, commands, snippet
 from tests.support.docs_pages import code, table
@@ -33,6 +39,7 @@ from tenantfair.models import Run
 def outcomes():
     return [[run.tenant_id, app.AsyncResult(str(run.run_id)).result] for run in Run.objects.order_by("pk")]
 """
+TENANT_FIRST = snippet("When a task sends another customer's task")
 
 
 def outcomes(folder, settings, celery, send, models=""):
@@ -85,7 +92,7 @@ def test_the_message_group_is_the_tenant(tmp_path):
                 where.delay()
             where.delay()
     """
-    settings = snippet("Switch") + snippet("With a message group", 1)
+    settings = snippet("Switch") + TENANT_FIRST
     found = outcomes(tmp_path, settings, with_recipe("With a message group"), send)
     assert found == [[tenant, "public"] for tenant in ("acme", "globex", "shop", None)]
 
@@ -183,3 +190,77 @@ def test_the_memory_limit_in_the_table_of_flags_equals_celerys_kibibytes():
     ((theirs, ours),) = (pair for pair in pairs if "--max-memory-per-child" in str(pair))
 
     assert size(ours[0].split()[1]) == int(theirs[0].split()[1]) * 1024
+
+
+@pytest.mark.parametrize(
+    ("setting", "owner"), [("", "acme"), (TENANT_FIRST, "globex")], ids=["default", "first"]
+)
+def test_a_task_sends_another_customers_task_as_its_own_unless_the_function_is_first(
+    tmp_path, setting, owner
+):
+    relay = """
+        @app.task
+        def where():
+            send_invoice.delay("globex", 1)
+    """
+    send = """
+        from tenantfair.tenants import tenant
+
+        def send():
+            with tenant("acme"):
+                where.delay()
+    """
+    found = outcomes(tmp_path, snippet("Switch") + setting, snippet("Switch", 1) + dedent(relay), send)
+    assert found == [["acme", None], [owner, "sent 1"]]
+
+
+def test_work_that_is_sent_at_once_takes_turns_within_the_limit_of_its_queue(tmp_path):
+    counting = """
+        @app.task
+        def where():
+            from tenantfair.models import Run
+
+            return [Run.objects.exclude(**{name: None}).count() for name in ("started_at", "claim_token")]
+    """
+    send = """
+        from tenantfair.tenants import tenant
+
+        def send():
+            for name in ["noisy"] * 6 + ["quiet"]:
+                with tenant(name):
+                    where.delay()
+    """
+    settings = snippet("Switch") + 'TENANTFAIR["QUEUE_LIMITS"] = {"celery": {"cap": 1}}'
+    found = outcomes(tmp_path, settings, snippet("Switch", 1) + dedent(counting), send)
+    order = [name for name, _ in sorted(found, key=lambda each: each[1])]
+    assert ("quiet" in order[:-1], {in_progress for _, (_, in_progress) in found}) == (True, {1})
+
+
+@pytest.mark.parametrize(("processes", "flag", "kept"), [(3, None, 0), (3, 1, 1), (4, None, 1), (8, None, 1)])
+def test_fewer_than_four_processes_have_a_reserve_only_on_request(settings, processes, flag, kept):
+    settings.TENANTFAIR = {"DEFAULTS": "0.9"}
+    config = Worker(pool="processes", concurrency=processes, reserve=flag).config
+
+    assert config.reserve_under("slots") == kept
+
+
+def test_the_rewritten_beat_entry_has_celerys_ticks_and_a_copied_one_does_not():
+    (days,) = (row for row in table(GUIDE, "Move a beat entry to `PERIODIC`") if "day fields" in row[0])
+    (fields,), (rewritten,) = [re.findall(r'"(.*?)"', each) for each in code(days[1])], code(days[2])
+    minute, hour, weekday, day = fields
+    app, zone = Celery(set_as_current=False), ZoneInfo("America/New_York")
+    app.conf.timezone = zone.key
+
+    def of_beat(last):
+        entry = crontab(*fields, app=app, nowfun=lambda: last.astimezone(zone))
+        return last + entry.remaining_estimate(last.astimezone(zone))
+
+    def ticks(after):
+        found = [datetime(2027, 4, 1, tzinfo=UTC)]
+        for _ in range(6):
+            found.append(after(found[-1] + timedelta(hours=1)))
+        return found
+
+    assert ticks(Cron(rewritten, zone).after) == ticks(of_beat)
+    assert ticks(Cron(rewritten, ZoneInfo("UTC")).after) != ticks(of_beat)
+    assert ticks(Cron(f"{minute} {hour} {day} * {weekday}", zone).after) != ticks(of_beat)

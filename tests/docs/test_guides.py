@@ -46,7 +46,8 @@ FILES = {
     "shop/apps.py": python("tasks/recipes.md", "Set options for a library's task")[0],
     "shop/organizations.py": ORGANIZATIONS,
     "shop/urls.py": "from django.urls import path\nfrom shop import views\n"
-    f'urlpatterns = [path("robots.txt", views.whose)]\n{URLS}',
+    'urlpatterns = [path("o/<slug:organization>/join/", views.whose, name="accept_invitation")]\n'
+    f'urlpatterns += [path("robots.txt", views.whose)]\n{URLS}',
     "shop/models.py": """
         from django.db import models
 
@@ -61,7 +62,7 @@ FILES = {
         from tenantfair import runs
         from tenantfair.tenants import current_tenant
 
-        def whose(request):
+        def whose(request, **_):
             return HttpResponse(str(current_tenant()))
 
         @login_required
@@ -111,6 +112,7 @@ def count_attempts(context):
             for slug in ("acme", "initech", "globex", "unknown"):
                 answer = client.get(f"/o/{slug}/invoices/")
                 seen[slug] = answer.content.decode() if answer.status_code == 200 else answer.status_code
+            seen["invited"] = [client.get(f"/o/{slug}/join/").content.decode() for slug in ("globex", "acme")]
             seen["other page"] = client.get("/robots.txt").content.decode()
             return seen | {"no page": client.get("/nowhere/").status_code}
 
@@ -142,6 +144,7 @@ def test_the_url_names_the_tenant_only_for_a_member(project):
         "initech": "8",
         "globex": 403,
         "unknown": 403,
+        "invited": ["None", "7"],
         "other page": "None",
         "no page": 404,
     }

@@ -229,6 +229,15 @@ def test_a_flood_of_a_paused_task_is_scheduled():
     assert "cancelled 3 of" in manage(*flood, "--state", "scheduled")[1]
 
 
+@pytest.mark.parametrize(("state", "stored"), [("due", "queued"), ("scheduled", "scheduled")])
+def test_due_and_scheduled_include_the_runs_that_await_a_retry(state, stored):
+    run_in(stored, tenant_id="acme")
+    run_in(stored, tenant_id="acme", failures=1)
+
+    assert runs.cancel_many(tenant_id="acme", state="retrying", dry_run=True).matched == 1
+    assert runs.cancel_many(tenant_id="acme", state=state).changed == 2
+
+
 def test_a_tenant_waits(steps):
     policy.put_default(4)
     worker_status(threads=16)

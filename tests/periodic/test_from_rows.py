@@ -62,6 +62,20 @@ def test_only_a_new_schedule_or_enabling_forgets_missed_ticks(before, change, ru
     assert len(fired()) == runs
 
 
+def test_a_row_that_is_saved_with_the_new_time_zone_of_the_project_misses_no_tick(settings):
+    settings.TIME_ZONE = "UTC"
+    task = row(cron="0 6 1 * *", timezone="")
+    fire("2090-01-01 06:00")
+
+    settings.TIME_ZONE = "Europe/Berlin"
+    task.refresh_from_db()
+    task.timezone = settings.TIME_ZONE
+    task.save()
+    fire("2090-02-01 05:00", "2090-02-01 06:00")
+
+    assert fired() == [("acme", at("2090-01-01 06:00")), ("acme", at("2090-02-01 05:00"))]
+
+
 def test_a_copy_has_ticks_of_its_own():
     copy = row()
     fire("2090-01-01 06:00")

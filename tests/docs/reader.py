@@ -49,6 +49,7 @@ class Reader:
         self.environment = environment
         self.output: str | None = ""
         self.background: list[subprocess.Popen[str]] = []
+        self.printed: list[str] = []  # by the latest background command
 
     def follow(self, block: Block) -> None:
         match block.language:
@@ -56,12 +57,12 @@ class Reader:
                 self.write(block)
             case "sh" if block.note == "background":
                 self.background += [self.start(command) for command in block.commands]
-                self.output = None
+                self.output, self.printed = None, []
             case "sh":
                 self.output = "".join(self.run(command, block.where) for command in block.commands)
+            case "text" if self.output is None:
+                self.wait_for(block.text)
             case "text":
-                if self.output is None:
-                    self.output = self.read_background(block.text.count("\n"))
                 assert _MATCHER.check_output(block.text, self.output, doctest.ELLIPSIS), (
                     f"{block.where} says\n{block.text}\nbut it is\n{self.output}"
                 )
@@ -104,14 +105,21 @@ class Reader:
             start_new_session=True,
         )
 
-    def read_background(self, lines: int) -> str:
-        """Wait for the next lines of the latest background command."""
+    def wait_for(self, text: str) -> None:
+        """Wait until the latest background command has printed each line of `text`.
+
+        Its threads and processes print in any order, and a slow machine adds warnings.
+        """
         process = self.background[-1]
         assert process.stdout is not None
         impatience = threading.Timer(SECONDS, end, [process])
         impatience.start()
         try:
-            return "".join(process.stdout.readline() for _ in range(lines))
+            for wanted in text.splitlines(keepends=True):
+                while not any(_MATCHER.check_output(wanted, each, doctest.ELLIPSIS) for each in self.printed):
+                    line = process.stdout.readline()
+                    assert line, f"the command never printed\n{wanted}but only\n{''.join(self.printed)}"
+                    self.printed.append(line)
         finally:
             impatience.cancel()
 

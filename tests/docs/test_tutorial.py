@@ -19,5 +19,6 @@ def test_the_tutorial_works_as_it_is_written(tmp_path: Path) -> None:
             if block.is_run:
                 reader.follow(block)
 
+        reader.wait_for("... started on 'default' with 3 reserved threads\n")
         assert reader.look_at(address).endswith(" 200\n")
         assert reader.interrupt() == 0

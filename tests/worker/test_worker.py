@@ -428,6 +428,16 @@ def test_tasks_know_of_the_drain_before_the_log_does(
     assert "drains" in caplog.text
 
 
+@pytest.mark.parametrize(("concurrency", "threads"), [(1, "1 thread"), (2, "2 threads")])
+def test_the_log_counts_the_threads(caplog, concurrency, threads):
+    caplog.set_level(logging.INFO, "tenantfair.worker")
+
+    with running(Worker(concurrency=concurrency)):
+        until(lambda: " started on " in caplog.text, "the worker has started")
+
+    assert f" started on 'default' with {threads}\n" in caplog.text
+
+
 def test_a_worker_that_is_stopped_while_its_start_waits_ends_at_once_with_0(
     other: Session, observer: Session
 ) -> None:

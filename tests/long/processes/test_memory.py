@@ -34,7 +34,7 @@ pytestmark = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs
 @pytest.fixture
 def stage(make_stage):
     slots = {"CONCURRENCY": SLOTS, "DEFAULT_MAX_ACTIVE_RUNS": SLOTS}
-    return make_stage(CELERY={"APP": APP}, LEASE_SECONDS=60, RETRY_LIMIT=0, **slots)
+    return make_stage(CELERY={"APP": APP}, LEASE_SECONDS=60, **slots)
 
 
 def size_of(worker):
@@ -75,13 +75,15 @@ def test_large_tasks_in_turn_leave_less_than_two_of_them_need(stage):
 @pytest.mark.parametrize(("task", "fails", "flags"), WAYS.values(), ids=WAYS)
 def test_a_worker_shrinks_when_a_flood_is_over(stage, task, fails, flags):
     worker, before = start_warm(stage, *flags)
+    stage.query("ALTER TABLE tenantfair_run ALTER retry_limit SET DEFAULT 0")
     gate = stage.gate()
     enqueue(stage, task, [str(gate), *[True] * fails], SLOTS)
     until(lambda: len(stage.ledger.events("filled")) == SLOTS, "all tasks hold their memory")
     assert size_of(worker) > before + (SLOTS - 1) * NEED
 
     gate.open()
-    stage.until_all("failed" if fails else "completed")
+    until(lambda: "running" not in stage.statuses(), "all runs have ended")
+    assert stage.statuses().get("failed", 0) == SLOTS * fails
 
     until(lambda: size_of(worker) < before + 2 * NEED, "the worker is small again", 20)
 

@@ -50,7 +50,7 @@ def test_a_limit_replaces_the_task_process_and_not_the_worker(stage, flag):
 
     assert [pids.index(pid) for pid in pids] == [0, 0, 2, 2]
     until(lambda: pids[0] in exited(stage), "the first runs its exit hooks")
-    assert worker.said().count(" started on 'default' with 1 processes") == 1
+    assert worker.said().count(" started on 'default' with 1 process\n") == 1
 
 
 @pytest.mark.parametrize(("how", "error"), [("gil_asleep", "TaskTimeout"), ("segfault", "SIGSEGV")])

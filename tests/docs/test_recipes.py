@@ -289,6 +289,17 @@ def test_the_settings_of_the_checklist_answer_the_deployment_checks():
         assert not warnings()
 
 
+def test_the_caps_for_memory_hold_for_one_tenant_and_for_all():
+    def started(*tenants):
+        slow = add.using(queue_name="slow")
+        runs.enqueue_many(runs.NewRun(task=slow, args=[1], tenant_id=name) for name in tenants * 20)
+        return len(claim_due(20, allow_in_transaction=True).leases)
+
+    with files_of("running/deploy.md", "How much memory"):
+        policy.synchronize()
+        assert (started("acme"), started("globex", "initech")) == (2, 2)
+
+
 def test_spread_reports_keep_their_offsets_and_a_second_attempt_adds_none():
     with files_of("sharing/slow-work.md"):
         schedule = sys.modules["shop.mornings"].schedule_reports

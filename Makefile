@@ -58,10 +58,10 @@ test-variants: $(VENV)/.browser $(VENV)/.types ## Run the slow tests that CI lea
 test-oldest: $(VENV)/.stamp ## Run real workers on the oldest supported versions
 	@$(PY) -m tests.long.matrix --oldest $(ARGS)
 
-test-last-release: $(VENV)/.browser $(VENV)/.types ## Run the last release's own tests against this package
+test-last-release: $(VENV)/.browser $(VENV)/.types ## Run the last release's tests that today's do not repeat (ARGS=--all: every one)
 	@$(PY) -m tests.long.release.last_release $(PARALLEL) --dist=loadfile $(ARGS)
 
-release-check: $(VENV)/.stamp ## Run what a release needs beyond .ci/run; it resumes (PART=name)
+release-check: $(VENV)/.stamp ## Run what a release needs beyond .ci/run; it skips what has passed (PART=name)
 	@.ci/install --release
 	@$(PY) -m tests.long.release $(if $(PART),--part $(PART))
 
@@ -88,7 +88,7 @@ demo: $(VENV)/.stamp ## Watch tenants share two workers
 admin: $(VENV)/.stamp ## Serve the example site with its admin
 	@$(PY) -m example_project.devserver $(ARGS)
 
-proof: $(VENV)/.stamp ## Prove it: every part, or PART=name (about an hour; QUICK=1: a sample)
+proof: $(VENV)/.stamp ## Prove it: every part, or PART=name (QUICK=1: a sample)
 	@$(PY) -m tests.long.proof $(if $(QUICK),--quick) $(if $(PART),--part $(PART)) $(ARGS)
 
 soak: $(VENV)/.stamp ## Use every feature at once under kills, restarts and moves (SEED=n, SECONDS=300)

@@ -22,12 +22,13 @@ def compare(bench, broker):
         for is_released in (False, True)
     )
     celery = bench.rival("celery_large", BENCH_DEFAULTS="1", BENCH_BROKER=broker)
+    procrastinate = bench.rival("procrastinate_large", BENCH_DEFAULTS="1")
     sides = {
         OURS: (ours, None),
         LAST_RELEASE: (released, None),
         CELERY: (celery, 2),
         f"Celery, {THREADS} processes": (celery, THREADS),
-        f"procrastinate, {THREADS} threads": (bench.rival("procrastinate_large", BENCH_DEFAULTS="1"), THREADS),
+        f"procrastinate, {THREADS} threads": (procrastinate, THREADS),
     }
     needs = {kind: bench.beside(ours).need(kind) for kind in KINDS}
     yield Row("one task's need", max(needs.values()), _listed(needs))
@@ -42,7 +43,8 @@ def compare(bench, broker):
     yield ratio("the sum of the final sizes", totals[OURS], CELERY, totals[CELERY], "MB", at_most=1)
 
     sizes = {
-        name: {kind: _after_flood(bench, *sides[name], kind) for kind in KINDS} for name in (OURS, LAST_RELEASE)
+        name: {kind: _after_flood(bench, *sides[name], kind) for kind in KINDS}
+        for name in (OURS, LAST_RELEASE)
     }
     yield _growth_row("growth that is left after a flood", sizes, needs)
     yield from _flood_times(bench, ours, released)

@@ -1,8 +1,8 @@
 """Makes glibc's allocator return the memory that tasks have freed. Without glibc, it does nothing.
 
 glibc gives each thread a heap, and keeps what is freed below the heap's last live block. Threads take tasks
-in turn, so every heap would grow to the size of the largest task. Fewer heaps would cure that too, but threads
-that allocate without the GIL would then wait for each other.
+in turn, so every heap would grow to the size of the largest task. Fewer heaps would cure that too, but
+threads that allocate without the GIL would then wait for each other.
 """
 
 from __future__ import annotations

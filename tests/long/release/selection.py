@@ -10,6 +10,7 @@ from tests.long.release.dependencies import LISTS
 
 # The release's tests of migrations compare their result with today's snapshot, and so need today's format.
 FROM_TODAY = ("tests/sql/schema.sql", "tests/support/db/snapshot.py")
+_RELEASES = "tests/support/releases.py"
 
 
 def select(release, today):
@@ -24,9 +25,24 @@ def select(release, today):
 
 
 def _changed(release, today):
-    """Return the release's files that are gone or differ, in more than functions that it never names."""
+    """Return the release's files that are gone, or act otherwise today."""
     changed = {name for name, content in release.files.items() if today.files.get(name) != content}
     changed -= {*LISTS, *FROM_TODAY}
+    changed = _beyond_spare_functions(changed, release, today)
+    if _RELEASES in changed and _only_gains_releases(release, today):
+        # Today's tests still upgrade from each older release. Only those of the last one have moved on.
+        changed |= {name for name, text in release.files.items() if re.search(rb"LAST_(RELEASE|SITE)", text)}
+        changed.remove(_RELEASES)
+    return changed
+
+
+def _only_gains_releases(release, today):
+    old, new = (tree.files.get(_RELEASES, b"").splitlines() for tree in (release, today))
+    return old == [line for line in new if line in old or not re.match(rb' +"[\d.]+": ', line)]
+
+
+def _beyond_spare_functions(changed, release, today):
+    """Return those of the changed files that differ in more than functions that the release never names."""
     code = b"\n".join(content for name, content in release.files.items() if name.endswith(".py")).decode()
     named = set(re.findall(r"(?<!def )\b\w+", code))
     helpers = {name for name in changed & today.files.keys() if re.fullmatch(r"tests/.*\.py", name)}

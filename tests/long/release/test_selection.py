@@ -11,6 +11,7 @@ from tests.support.releases import COMMITS, ROOT
 
 TASKS = "@task\ndef used(): return 1\n"
 SPARE = "@task(queue_name='other')\nasync def spare(): pass\n"
+RELEASES = 'COMMITS = {\n    "0.1.0": "a",\n}\nLAST_RELEASE = list(COMMITS)[-1]\n'
 RELEASE = {
     "pyproject.toml": '[tool.pytest.ini_options]\naddopts = "-p tests.support.plugin"\n',
     "tenantfair/conf.py": "",
@@ -19,6 +20,7 @@ RELEASE = {
     "tests/conftest.py": "",
     "tests/variants.txt": "",
     "tests/support/plugin.py": "",
+    "tests/support/releases.py": RELEASES,
     "tests/support/rows.py": "",
     "tests/support/factories.py": "from tests.support import rows",
     "tests/support/tasks.py": TASKS + SPARE,
@@ -30,9 +32,11 @@ RELEASE = {
     "tests/api/test_api.py": "Path(__file__).with_name('pinned.txt')",
     "tests/docs/test_guide.py": "DOCS / 'guide.md'",
     "tests/docs/test_links.py": "DOCS.rglob('*.md')",
+    "tests/install/test_rollback.py": "from tests.support.releases import LAST_RELEASE",
+    "tests/install/test_upgrade.py": "from tests.support.releases import COMMITS",
     "tests/worker/test_start.py": "enqueue('tests.support.tasks.used')",
 }
-ALL = "api form guide links list start"
+ALL = "api form guide links list rollback start upgrade"
 
 
 def write(root, files):
@@ -57,6 +61,9 @@ def write(root, files):
         ("tests/admin/pages.py", None, "form list"),
         ("tests/worker/conftest.py", "", "start"),
         ("tests/support/rows.py", "x = 1", "list"),
+        ("tests/support/releases.py", RELEASES.replace("}", '    "0.2.0": "b",\n}'), "rollback"),
+        ("tests/support/releases.py", RELEASES.replace("0.1.0", "0.2.0"), "rollback upgrade"),
+        ("tests/support/releases.py", f"{RELEASES}x = 1", "rollback upgrade"),
         ("tests/api/pinned.txt", "more", "api"),
         ("docs/guide.md", "more", "guide links"),
         ("docs/other.md", "more", "links"),

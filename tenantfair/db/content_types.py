@@ -6,7 +6,10 @@ That is not enough where threads are in different schemas: one would fill the ca
 
 from __future__ import annotations
 
+import asyncio
+import os
 from collections.abc import Iterator, MutableMapping
+from contextvars import ContextVar
 from pkgutil import resolve_name
 from typing import Any, Final
 
@@ -15,6 +18,9 @@ from django.db import connections
 from tenantfair.db.tenant_schemas import is_tenant_app, tenant_connection
 
 MANAGER: Final = "django.contrib.contenttypes.models.ContentTypeManager"
+
+# By alias, the connection with which this context has last used the cache, and its schema at that time.
+_last_used: Final = ContextVar[dict[str, tuple[Any, str | None]]]("tenantfair_content_types")
 
 
 def are_per_schema() -> bool:
@@ -62,6 +68,10 @@ class _BySchema(MutableMapping[Any, Any]):
     def __len__(self) -> int:
         return len(self.entries)
 
+    def copy(self) -> dict[Any, Any]:
+        """Return the entries of all schemas."""
+        return self.entries.copy()
+
     def clear(self) -> None:
         """Forget all schemas. Each switch does that, so the cache holds only those that threads are in."""
         self.entries.clear()
@@ -69,5 +79,30 @@ class _BySchema(MutableMapping[Any, Any]):
 
 def _key(alias: Any) -> Any:
     # A project that has wrapped the manager's methods may use keys of its own.
-    schema = getattr(connections[alias], "schema_name", None) if alias in connections.settings else None
+    schema = _schema_of(alias) if alias in connections.settings else None
     return alias if schema is None else (alias, schema)
+
+
+def _schema_of(alias: str) -> str | None:
+    """Return the schema in which the caller's queries run.
+
+    An event loop has a connection object of its own, which begins in `public`. But its queries run in a
+    thread, whose context it shares.
+    """
+    used = _last_used.get({})
+    connection, schema = used.get(alias, (None, None))
+    if schema is None or connection.schema_name != schema or _makes_own_queries(alias):
+        connection = connections[alias]
+        schema = getattr(connection, "schema_name", None)
+        _last_used.set(used | {alias: (connection, schema)})
+    return schema
+
+
+def _makes_own_queries(alias: str) -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return True
+    # `connections[alias]` would create the object, and django-tenants would then clear the cache.
+    has_connection = any(each.alias == alias for each in connections.all(initialized_only=True))
+    return has_connection and bool(os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"))

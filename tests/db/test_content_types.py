@@ -64,6 +64,17 @@ def test_a_copy_of_the_manager_from_before_the_worker_started_is_kept_apart_too(
         assert ids_of_user(kept) == IDS
 
 
+def test_a_copy_of_the_cache_can_be_put_back(django_assert_num_queries):
+    with leftovers.watching():
+        ids_of_user()
+        saved = ContentType.objects._cache.copy()
+        ContentType.objects.clear_cache()
+        ContentType.objects._cache = saved
+
+        with django_assert_num_queries(0):
+            assert ContentType.objects.get_for_model(User).pk == IDS["globex"]
+
+
 def test_clearing_forgets_every_schema():
     with leftovers.watching():
         ids_of_user()

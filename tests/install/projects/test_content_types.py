@@ -27,9 +27,12 @@ FILES = {
         class Domain(DomainMixin): pass
     """,
     "jobs.py": """
+        import asyncio, os
         from concurrent.futures import ThreadPoolExecutor
+        from contextlib import nullcontext
         from threading import Barrier, Thread
-        from asgiref.sync import sync_to_async
+        from unittest.mock import patch
+        from asgiref.sync import async_to_sync, sync_to_async
         from celery import Celery
         from django.contrib.contenttypes.models import ContentType
         from django.db import connection
@@ -72,6 +75,27 @@ FILES = {
             with schema_context(current_tenant()):
                 look()
 
+        def own_id():
+            return ContentType.objects.get_for_model(ContentType).pk
+
+        async def in_loop(switch_to=None):
+            with schema_context(switch_to) if switch_to else nullcontext():
+                return own_id()
+
+        async def after_a_query():
+            await sync_to_async(own_id)()
+            return own_id()
+
+        @task
+        def with_loops():
+            SEEN["after a query"] = async_to_sync(after_a_query)()
+            own_id()  # a loop can only read what is cached
+            SEEN["asyncio.run"] = asyncio.run(in_loop())
+            with patch.dict(os.environ, DJANGO_ALLOW_ASYNC_UNSAFE="1"):
+                SEEN["unsafe"] = asyncio.run(in_loop())
+                SEEN["unsafe, in globex"] = asyncio.run(in_loop("globex"))
+            SEEN["afterwards"] = own_id()
+
         @app.task
         def of_celery():
             look()
@@ -81,6 +105,7 @@ FILES = {
         import jobs
         from customers.models import Customer
         from tenantfair.tenants import tenant
+        from tenantfair.testing import drain
         from tenantfair.worker import Worker
 
         def create_tenants():
@@ -102,6 +127,11 @@ FILES = {
                 "event loop": side_by_side(jobs.coroutine.enqueue, event_loop=True),
                 "Celery": side_by_side(jobs.of_celery.delay),
             }
+
+        def in_loops_of_a_task():
+            jobs.with_loops.using(tenant="acme").enqueue()
+            drain()  # a worker's own threads would clear the cache when they connect
+            return jobs.SEEN
 
         def switched_by_the_task():
             return side_by_side(jobs.switching.enqueue)
@@ -127,3 +157,9 @@ def test_every_kind_of_task_gets_the_ids_of_its_schema(project):
 
 def test_a_task_that_switches_schemas_itself_gets_their_ids(project):
     assert project.evaluate("switched_by_the_task", settings="own_switch") == IDS
+
+
+def test_an_event_loop_that_a_task_starts_gets_the_ids_of_the_schema_that_its_queries_use(project):
+    own = dict.fromkeys(("after a query", "asyncio.run", "unsafe", "afterwards"), IDS["acme"])
+
+    assert project.evaluate("in_loops_of_a_task") == own | {"unsafe, in globex": IDS["globex"]}

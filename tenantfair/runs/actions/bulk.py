@@ -9,13 +9,13 @@ from __future__ import annotations
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass, fields, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from django.db import IntegrityError, OperationalError, transaction
+from django.db import IntegrityError, OperationalError, connections, transaction
 from django.db.models import QuerySet
 from django.db.models.functions import Now
 
@@ -25,6 +25,7 @@ from tenantfair.conf import get_settings
 from tenantfair.core import values
 from tenantfair.core.task_options import UniqueKey
 from tenantfair.db import Database, plans, wakeups
+from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import AuditEntry, Run
 from tenantfair.models.batches import BATCHES_PER_COMMIT
@@ -194,9 +195,15 @@ def _refuse_lost_tenant() -> None:
 
 def _names_tenant_by_itself(alias: str) -> bool:
     """Return whether a task backend would enqueue for a tenant although none is current."""
-    with suppress(Exception):  # a callable that was written for requests need not work elsewhere
-        default_tenant = getattr(task_backends[alias], "default_tenant", current_tenant)
-        return current_tenant() is None and default_tenant() not in (None, "", TENANTLESS)
+    nobody = (None, "", TENANTLESS, None if tenant_connection() is None else public_schema())
+    with ExitStack() as savepoints:
+        for connection in connections.all(initialized_only=True):
+            if connection.in_atomic_block:
+                savepoints.enter_context(transaction.atomic(connection.alias))
+        # A callable that was written for requests need not work elsewhere, and its query may fail.
+        with suppress(Exception), savepoints.pop_all():
+            default_tenant = getattr(task_backends[alias], "default_tenant", current_tenant)
+            return current_tenant() is None and default_tenant() not in nobody
     return False
 
 

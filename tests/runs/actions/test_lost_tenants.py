@@ -6,6 +6,7 @@ from io import StringIO
 import pytest
 from django.contrib.auth.models import AnonymousUser, User
 from django.core.management import call_command
+from django.db import connection
 
 from tenantfair import runs
 from tenantfair.exceptions import InvalidTenant
@@ -85,6 +86,21 @@ def test_other_calls_work_beside_a_customer(action, name_by, filters, changed):
 def test_none_means_all_while_the_callable_names_nobody_or_raises(action, name_by, source):
     name_by(source)
 
+    assert action(tenant_id=None, task=echo).changed == 2
+
+
+def test_a_failed_query_of_the_callable_does_not_abort_the_callers_transaction(action, name_by):
+    name_by(lambda: connection.cursor().execute("SELECT name FROM a_table_of_customers_only"))
+
+    assert action(tenant_id=None, task=echo).changed == 2
+
+
+def test_the_public_schema_is_no_customer(action, name_by, monkeypatch):
+    name_by(lambda: "public")
+    with pytest.raises(InvalidTenant):
+        action(tenant_id=None, task=echo)
+
+    monkeypatch.setattr("tenantfair.runs.actions.bulk.tenant_connection", lambda: connection)
     assert action(tenant_id=None, task=echo).changed == 2
 
 

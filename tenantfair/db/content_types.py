@@ -19,7 +19,7 @@ from tenantfair.db.tenant_schemas import is_tenant_app, tenant_connection
 
 MANAGER: Final = "django.contrib.contenttypes.models.ContentTypeManager"
 
-# By alias, the connection with which this context has last used the cache, and its schema at that time.
+# By alias, the connection with which this context has last used or cleared the cache, and its schema then.
 _last_used: Final = ContextVar[dict[str, tuple[Any, str | None]]]("tenantfair_content_types")
 
 
@@ -75,6 +75,10 @@ class _BySchema(MutableMapping[Any, Any]):
     def clear(self) -> None:
         """Forget all schemas. Each switch does that, so the cache holds only those that threads are in."""
         self.entries.clear()
+        # A loop that starts later needs the new schema even if only its child tasks use the cache.
+        for connection in connections.all(initialized_only=True):
+            if _makes_own_queries(connection.alias):
+                _schema_of(connection.alias)
 
 
 def _key(alias: Any) -> Any:

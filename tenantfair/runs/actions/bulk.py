@@ -15,7 +15,7 @@ from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from django.db import IntegrityError, OperationalError, connections, transaction
+from django.db import Error, IntegrityError, OperationalError, connections, transaction
 from django.db.models import QuerySet
 from django.db.models.functions import Now
 
@@ -196,15 +196,17 @@ def _refuse_lost_tenant() -> None:
 def _names_tenant_by_itself(alias: str) -> bool:
     """Return whether a task backend would enqueue for a tenant although none is current."""
     nobody = (None, "", TENANTLESS, None if tenant_connection() is None else public_schema())
-    with ExitStack() as savepoints:
+    is_named = False
+    # A callable that was written for requests need not work elsewhere, and its query may fail.
+    with suppress(Exception), ExitStack() as savepoints:
+        backend = task_backends[alias]
         for connection in connections.all(initialized_only=True):
-            if connection.in_atomic_block:
-                savepoints.enter_context(transaction.atomic(connection.alias))
-        # A callable that was written for requests need not work elsewhere, and its query may fail.
-        with suppress(Exception), savepoints.pop_all():
-            default_tenant = getattr(task_backends[alias], "default_tenant", current_tenant)
-            return current_tenant() is None and default_tenant() not in nobody
-    return False
+            if connection.in_atomic_block and backend.options.get("tenant"):
+                with suppress(Error):  # that transaction has failed already
+                    savepoints.enter_context(transaction.atomic(connection.alias))
+        default_tenant = getattr(backend, "default_tenant", current_tenant)
+        is_named = current_tenant() is None and default_tenant() not in nobody
+    return is_named
 
 
 def cancel_batches(

@@ -6,7 +6,7 @@ from io import StringIO
 import pytest
 from django.contrib.auth.models import AnonymousUser, User
 from django.core.management import call_command
-from django.db import connection
+from django.db import DataError, connection, transaction
 
 from tenantfair import runs
 from tenantfair.exceptions import InvalidTenant
@@ -93,6 +93,17 @@ def test_a_failed_query_of_the_callable_does_not_abort_the_callers_transaction(a
     name_by(lambda: connection.cursor().execute("SELECT name FROM a_table_of_customers_only"))
 
     assert action(tenant_id=None, task=echo).changed == 2
+
+
+def test_a_transaction_that_has_failed_does_not_prevent_the_refusal(action, name_by):
+    name_by(lambda: "acme")
+
+    with transaction.atomic():
+        with pytest.raises(DataError):
+            connection.cursor().execute("SELECT 1 / 0")
+        with pytest.raises(InvalidTenant):
+            action(tenant_id=None, task=echo)
+        transaction.set_rollback(True)
 
 
 def test_the_public_schema_is_no_customer(action, name_by, monkeypatch):

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from django.db import connections
 
-from tenantfair.db.tenant_schemas import is_tenant_app, tenant_connection
+from tenantfair.db.tenant_schemas import is_tenant_app, public_schema, tenant_connection
 
 MANAGER: Final = "django.contrib.contenttypes.models.ContentTypeManager"
 
@@ -75,9 +75,12 @@ class _BySchema(MutableMapping[Any, Any]):
     def clear(self) -> None:
         """Forget all schemas. Each switch does that, so the cache holds only those that threads are in."""
         self.entries.clear()
-        # A loop that starts later needs the new schema even if only its child tasks use the cache.
+        # A loop that starts later needs the new schema even if only its child tasks use the cache. A pool's
+        # thread shares the loop's context, so its way to `public` and back must not replace that schema.
         for connection in connections.all(initialized_only=True):
-            if _makes_own_queries(connection.alias):
+            last = _last_schema(connection.alias)
+            stays = last is not None and connection.schema_name in (public_schema(), last)
+            if not stays and _makes_own_queries(connection.alias):
                 _schema_of(connection.alias)
 
 
@@ -93,13 +96,17 @@ def _schema_of(alias: str) -> str | None:
     An event loop has a connection object of its own, which begins in `public`. But its queries run in a
     thread, whose context it shares.
     """
-    used = _last_used.get({})
-    connection, schema = used.get(alias, (None, None))
-    if schema is None or connection.schema_name != schema or _makes_own_queries(alias):
+    if (schema := _last_schema(alias)) is None or _makes_own_queries(alias):
         connection = connections[alias]
         schema = getattr(connection, "schema_name", None)
-        _last_used.set(used | {alias: (connection, schema)})
+        _last_used.set(_last_used.get({}) | {alias: (connection, schema)})
     return schema
+
+
+def _last_schema(alias: str) -> str | None:
+    """Return the schema that this context has last used, unless that connection has left it since."""
+    connection, schema = _last_used.get({}).get(alias, (None, None))
+    return schema if getattr(connection, "schema_name", None) == schema else None
 
 
 def _makes_own_queries(alias: str) -> bool:

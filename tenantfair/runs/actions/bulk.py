@@ -199,12 +199,11 @@ def _names_tenant_by_itself(alias: str) -> bool:
     is_named = False
     # A callable that was written for requests need not work elsewhere, and its query may fail.
     with suppress(Exception), ExitStack() as savepoints:
-        backend = task_backends[alias]
         for connection in connections.all(initialized_only=True):
-            if connection.in_atomic_block and backend.options.get("tenant"):
+            if connection.in_atomic_block:
                 with suppress(Error):  # that transaction has failed already
                     savepoints.enter_context(transaction.atomic(connection.alias))
-        default_tenant = getattr(backend, "default_tenant", current_tenant)
+        default_tenant = getattr(task_backends[alias], "default_tenant", current_tenant)
         is_named = current_tenant() is None and default_tenant() not in nobody
     return is_named
 

@@ -86,13 +86,20 @@ FILES = {
             await sync_to_async(own_id)()
             return own_id()
 
+        def visit_public():
+            with schema_context("public"):
+                pass
+
         async def after_gather():
+            await sync_to_async(visit_public, thread_sensitive=False)()
             await asyncio.gather(sync_to_async(own_id)())
             return own_id()
 
         @task
         def with_loops():
             SEEN["after gather"] = async_to_sync(after_gather)()
+            with schema_context("public"):
+                SEEN["in public"] = async_to_sync(after_gather)() == own_id() != SEEN["after gather"]
             SEEN["after a query"] = async_to_sync(after_a_query)()
             own_id()  # a loop can only read what is cached
             SEEN["asyncio.run"] = asyncio.run(in_loop())
@@ -166,5 +173,6 @@ def test_a_task_that_switches_schemas_itself_gets_their_ids(project):
 
 def test_an_event_loop_that_a_task_starts_gets_the_ids_of_the_schema_that_its_queries_use(project):
     own = dict.fromkeys(("after gather", "after a query", "asyncio.run", "unsafe", "afterwards"), IDS["acme"])
+    others = {"in public": True, "unsafe, in globex": IDS["globex"]}
 
-    assert project.evaluate("in_loops_of_a_task") == own | {"unsafe, in globex": IDS["globex"]}
+    assert project.evaluate("in_loops_of_a_task") == own | others

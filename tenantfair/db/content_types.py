@@ -78,8 +78,8 @@ class _BySchema(MutableMapping[Any, Any]):
         # A loop that starts later needs the new schema even if only its child tasks use the cache. A pool's
         # thread shares the loop's context, so its way to `public` and back must not replace that schema.
         for connection in connections.all(initialized_only=True):
-            last = _last_schema(connection.alias)
-            stays = last is not None and connection.schema_name in (public_schema(), last)
+            last, entered = _last_schema(connection.alias), getattr(connection, "schema_name", None)
+            stays = last is not None and entered in (public_schema(), last)
             if not stays and _makes_own_queries(connection.alias):
                 _schema_of(connection.alias)
 

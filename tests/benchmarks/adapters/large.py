@@ -18,7 +18,7 @@ _kept = {}
 
 
 def small():
-    time.sleep(0.05)
+    time.sleep(0.05)  # the workload: these tasks overlap, so that every thread runs one
 
 
 def rows():

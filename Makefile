@@ -9,8 +9,10 @@ PEERS := .peers
 ARGS ?=
 # Each test process starts its own PostgreSQL. They cannot share the one that DATABASE_URL names.
 JOBS ?= $(if $(DATABASE_URL),0,auto)
-# Slow tests often wait for a worker, so they get one process more than there are cores.
-test-long: JOBS = $(if $(DATABASE_URL),0,$$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
+CORES = $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
+# Slow tests often wait for a worker, so they get more processes than there are cores. Whole deployments wait most.
+test-long: JOBS = $(if $(DATABASE_URL),0,$$(($(CORES) + 1)))
+test-variants test-last-release: JOBS = $(if $(DATABASE_URL),0,$$(($(CORES) + 2)))
 PARALLEL = --numprocesses=$(JOBS) --maxprocesses=8
 PYTEST = $(PY) -m pytest --timeout=1200 $(PARALLEL) $(if $(SHUFFLE),--shuffle=$(SHUFFLE))
 
@@ -53,13 +55,13 @@ test-long: $(VENV)/.browser $(VENV)/.types ## Run the slow tests of CI, or with 
 	@$(PYTEST) --dist=loadfile -m 'slow and not variant' $(ARGS)
 
 test-variants: $(VENV)/.browser $(VENV)/.types ## Run the slow tests that CI leaves to the release check
-	@$(PYTEST) --dist=loadfile -m variant $(ARGS)
+	@$(PYTEST) --dist=worksteal -m variant $(ARGS)
 
 test-oldest: $(VENV)/.stamp ## Run real workers on the oldest supported versions
 	@$(PY) -m tests.long.matrix --oldest $(ARGS)
 
 test-last-release: $(VENV)/.browser $(VENV)/.types ## Run the last release's tests that today's do not repeat (ARGS=--all: every one)
-	@$(PY) -m tests.long.release.last_release $(PARALLEL) --dist=loadfile $(ARGS)
+	@$(PY) -m tests.long.release.last_release $(PARALLEL) --dist=worksteal $(ARGS)
 
 release-check: $(VENV)/.stamp ## Run what a release needs beyond .ci/run; it skips what has passed (PART=name)
 	@.ci/install --release

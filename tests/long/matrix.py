@@ -73,7 +73,7 @@ SLICE = (
     "worker/loop",
     "worker/services/test_timeouts.py",
 )
-PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n2", "--dist=loadfile", "-m", "not variant")
+PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n3", "--dist=worksteal", "-m", "not variant")
 PRINT_VERSIONS = """
 import platform, django, psycopg
 print(f"Python {platform.python_version()}, Django {django.__version__},", end=" ")

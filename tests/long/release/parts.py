@@ -37,7 +37,7 @@ def parts(root):
     def variants(tests, without):
         # A path would change which tests count as variants, so the others are ignored instead.
         ignored = [f"--ignore={name}" for name in sorted(without)]
-        return part("test-variants", ["--strict-skips", *ignored], needs(*tests) | LISTS)
+        return part("test-variants", ["--strict-skips", "--folder-times", *ignored], needs(*tests) | LISTS)
 
     listed = _listed(today)
     recipes = {test for test in listed if needs(test) & today.pages}
@@ -48,7 +48,7 @@ def parts(root):
     sliced = _below(today, (path.partition("::")[0] for path in matrix.SLICE))
     found = (
         part("test-last-release", ["-m", "not slow"], runner, selected),
-        part("test-last-release", ["-m", "slow"], runner, selected),
+        part("test-last-release", ["-m", "slow", "--folder-times"], runner, selected),
         variants(recipes, without=today.tests - recipes),
         variants(listed - recipes, without=recipes),
         part("test-matrix", ["--after-ci"], needs("tests/long/matrix.py", *sliced) | LISTS),

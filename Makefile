@@ -8,11 +8,12 @@ PY := $(VENV)/bin/python
 PEERS := .peers
 ARGS ?=
 # Each test process starts its own PostgreSQL. They cannot share the one that DATABASE_URL names.
-JOBS ?= $(if $(DATABASE_URL),0,auto)
+JOBS ?= $(if $(DATABASE_URL),0,$(PROCESSES))
+PROCESSES = auto
 CORES = $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 # Slow tests often wait for a worker, so they get more processes than there are cores. Whole deployments wait most.
-test-long: JOBS = $(if $(DATABASE_URL),0,$$(($(CORES) + 1)))
-test-variants test-last-release: JOBS = $(if $(DATABASE_URL),0,$$(($(CORES) + 2)))
+test-long: PROCESSES = $$(($(CORES) + 1))
+test-variants test-last-release: PROCESSES = $$(($(CORES) + 2))
 PARALLEL = --numprocesses=$(JOBS) --maxprocesses=8
 PYTEST = $(PY) -m pytest --timeout=1200 $(PARALLEL) $(if $(SHUFFLE),--shuffle=$(SHUFFLE))
 

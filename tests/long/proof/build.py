@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import platform
+import subprocess
 from pathlib import Path
 
 import django
@@ -27,7 +28,10 @@ def digest(package: Path = PACKAGE) -> str:
 
 def checks(root: Path = ROOT) -> str:
     """Return a hash of the proof's own code, and of the tests and pages that it uses."""
-    tree = Tree(root)
+    try:
+        tree = Tree(root)
+    except (FileNotFoundError, subprocess.CalledProcessError):  # without git, as in a source archive
+        return "unknown"
     return tree.digest(tree.needed_by(["tests/long/proof/__main__.py"]))
 
 

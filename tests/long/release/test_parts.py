@@ -92,6 +92,10 @@ def test_the_proof_does_not_resume_after_an_edit_of_its_checks(clone, edit):
     assert build.checks(clone) != before
 
 
+def test_the_proof_needs_no_repository(tmp_path):
+    assert build.checks(tmp_path) == "unknown"
+
+
 def test_each_test_file_is_in_one_of_the_two_parts_with_variants(clone):
     known, tests = parts(clone), Tree(clone).tests
     recipes, variants = (

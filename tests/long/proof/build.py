@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import platform
-import subprocess
+import shutil
 from pathlib import Path
 
 import django
@@ -28,10 +28,9 @@ def digest(package: Path = PACKAGE) -> str:
 
 def checks(root: Path = ROOT) -> str:
     """Return a hash of the proof's own code, and of the tests and pages that it uses."""
-    try:
-        tree = Tree(root)
-    except (FileNotFoundError, subprocess.CalledProcessError):  # without git, as in a source archive
+    if not (root / ".git").exists() or not shutil.which("git"):  # as in a source archive
         return "unknown"
+    tree = Tree(root)
     return tree.digest(tree.needed_by(["tests/long/proof/__main__.py"]))
 
 

@@ -83,7 +83,7 @@ def test_a_change_at_run_time_lasts_until_that_queues_setting_changes(settings):
     assert start() == {"c": 9}
 
 
-@pytest.mark.parametrize(("version", "warnings"), [("0.3.0", 2), ("0.4.0", 0), ("0.30.0", 0)])
+@pytest.mark.parametrize(("version", "warnings"), [("0.3.0", 2), ("0.4.0", 0), ("0.10.0", 0), ("0.30.0", 0)])
 def test_setting_a_limit_warns_of_old_workers(settings, caplog, version, warnings):
     worker_status(version=version)
     settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_LIMITS": {"q": {"cap": 1}}}

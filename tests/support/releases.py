@@ -18,6 +18,7 @@ COMMITS = {
     "0.7.0": "df9b330e",
     "0.8.0": "b45fb152",
     "0.9.0": "76156916",
+    "0.9.1": "bdd5e26f",
 }
 LAST_MIGRATIONS = {
     "0.1.0": "0002",
@@ -29,6 +30,7 @@ LAST_MIGRATIONS = {
     "0.7.0": "0024",
     "0.8.0": "0024",
     "0.9.0": "0026",
+    "0.9.1": "0026",
 }
 # The project of each in tests/install/released.
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}

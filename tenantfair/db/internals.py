@@ -37,9 +37,9 @@ def _used() -> Iterator[Use]:
     yield Use(
         "django.db.backends.postgresql.base.DatabaseWrapper",
         "_close _configure_connection _cursor _named_cursor_idx allow_thread_sharing atomic_blocks autocommit"
-        " close_at closed_in_transaction create_cursor dec_thread_sharing execute_wrappers get_new_connection"
-        " in_atomic_block inc_thread_sharing make_cursor make_debug_cursor needs_rollback queries_log"
-        " queries_logged run_on_commit validate_no_broken_transaction",
+        " close_at closed_in_transaction create_cursor dec_thread_sharing errors_occurred execute_wrappers"
+        " get_new_connection in_atomic_block inc_thread_sharing make_cursor make_debug_cursor needs_rollback"
+        " queries_log queries_logged run_on_commit validate_no_broken_transaction",
         lambda kind: kind(dict(connections.settings["default"])),
     )
     if content_types.are_per_schema():

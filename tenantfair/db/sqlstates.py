@@ -47,6 +47,12 @@ _REFUSALS: Final = (
     "Max client connections reached",
     "MaxClientsInSessionMode",
 )
+# Stands for a connection that a task has opened in another thread, or without an alias.
+UNKNOWN_ALIAS: Final = ""
+
+
+class Refusal(psycopg.errors.TooManyConnections):
+    """Stands for an error that `is_refusal()`. Its arguments are the aliases that have refused."""
 
 
 def sqlstate(error: BaseException) -> str | None:
@@ -85,6 +91,13 @@ def is_unavailable(error: BaseException) -> bool:
 def is_refusal(error: BaseException) -> bool:
     """Return whether `error` or one of its causes says that no connection was left."""
     return any(map(_is_refusal, driver_errors(error)))
+
+
+def last_refusal() -> Refusal:
+    """Return which aliases have refused this thread. Call it after an error that `is_refusal()`."""
+    used = django.db.connections.all(initialized_only=True)
+    refused = [each.alias for each in used if each.connection is None and each.errors_occurred]
+    return Refusal(*refused or [UNKNOWN_ALIAS])
 
 
 def _is_refusal(error: psycopg.Error) -> bool:

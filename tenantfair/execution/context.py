@@ -22,7 +22,6 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.functional import Promise
-from psycopg.errors import TooManyConnections
 
 from tenantfair import metrics, runs
 from tenantfair.claim.records import Lease
@@ -51,7 +50,8 @@ class LeaseMonitor:
     `excuses(error)` tells whether the task raised `error` because the database was away or full.
     `control` lets the worker stop the task, and `meter` has its progress. Without `expects_other_code`, no
     other version of the task will come, so arguments that do not fit fail the run at once.
-    `backoff(failures)` is the wait before a retry, for tasks without a `retry_backoff`.
+    `backoff(failures)` is the wait before a retry, for tasks without a `retry_backoff`. `scarce_aliases()`
+    have lately refused the task a connection.
     """
 
     excuses: Callable[[BaseException], bool] = field(default=lambda error: False, repr=False)
@@ -61,6 +61,7 @@ class LeaseMonitor:
     meter: Meter = field(default_factory=Meter, repr=False)
     expects_other_code: bool = True
     backoff: Callable[[int], timedelta] = field(default=retry_backoff, repr=False)
+    scarce_aliases: Callable[[], tuple[str, ...]] = field(default=tuple, repr=False)
 
 
 class AttemptEnded(BaseException):
@@ -95,8 +96,7 @@ class Attempt:
     def is_excused(self, error: BaseException) -> bool:
         """Return whether an outage explains `error`. The monitor is asked once, because it counts excuses."""
         if self._verdict is None or self._verdict[0] is not error:
-            # A refusal has no SQLSTATE, which is all that the worker learns from a task process.
-            sign = TooManyConnections() if sqlstates.is_refusal(error) else error
+            sign = sqlstates.last_refusal() if sqlstates.is_refusal(error) else error
             is_cut_off = self.monitor.control.is_cut_off and not isinstance(error, TaskTimeout)
             self._verdict = error, is_cut_off or self.monitor.excuses(sign)
         return self._verdict[1]

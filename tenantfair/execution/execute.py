@@ -46,7 +46,7 @@ from tenantfair.execution.sessions import task as sessions
 from tenantfair.execution.sessions import turns
 from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.execution.tracing import traced
-from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Yielded
+from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Snoozed, Yielded
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.notifying import hooks
 from tenantfair.runs.notifying.log_facts import about, end_facts, end_line
@@ -202,9 +202,21 @@ class Steps:
             self.context.run(self._attempt.release_errors)
         raise AssertionError("an attempt has only one call")
 
+    def _remembered(self, outcome: Outcome) -> Outcome:
+        """Let another framework store what it knows of a run that is put off, whose starts are forgotten."""
+        lease = outcome.lease
+        if (
+            isinstance(outcome, Snoozed)
+            and outcome.is_imposed
+            and (owner := frameworks.owner(lease.task_path))
+        ):
+            state = self.context.run(owner.state_when_put_off, lease.state, lease.attempt)
+            return outcome if state is None else replace(outcome, state=state)
+        return outcome
+
     def _outcome(self, end: BaseException) -> Outcome:
         if isinstance(end, StopIteration) and isinstance(end.value, Outcome):
-            return self._attempt.monitor.meter.ending(end.value)
+            return self._attempt.monitor.meter.ending(self._remembered(end.value))
         # The last resort: no run may crash its worker.
         lease = self._attempt.lease
         report_failure(
@@ -305,9 +317,10 @@ class _Execution:
         except TypeError as error:
             is_well_formed = isinstance(self.result.args, list) and isinstance(self.result.kwargs, dict)
             return self._misfit(error) if is_well_formed else self._fail(error)
+        put_off = sessions.running.admit(self.attempt.lease) or refusals.connect_first(self.attempt)
         if self.attempt.monitor.lost.is_set():
             return Released(self.attempt.lease, started=False)
-        if (put_off := sessions.running.admit(self.attempt.lease)) is not None:
+        if put_off is not None:
             return put_off
         self._send(signals.task_started)
         transactions = OpenTransactions()

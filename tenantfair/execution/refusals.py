@@ -1,17 +1,37 @@
-"""How long a run waits after the server has refused its task a connection."""
+"""What follows when the server refuses a task a connection: its run waits, and later runs connect first."""
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Final
 
 from tenantfair.db import sqlstates
-from tenantfair.execution.context import Attempt
+from tenantfair.execution.context import Attempt, AttemptEnded
+from tenantfair.execution.control import TaskInterrupted
+from tenantfair.execution.sessions.task import running
 from tenantfair.jitter import jittered
+from tenantfair.runs import Outcome, Released, Snoozed
 
 _SHORTEST_SECONDS: Final = 2.0
 _LONGEST_SECONDS: Final = 60.0
 # The attempt keeps its slot for this long, or a backlog would try to connect as fast as it can be claimed.
 _PAUSE_SECONDS: Final = 0.5
+
+
+def connect_first(attempt: Attempt) -> Outcome | None:
+    """Get the sessions that the task was lately refused. Return an outcome if it must not be called."""
+    if not (aliases := attempt.monitor.scarce_aliases()):
+        return None
+    try:
+        running.reserve(aliases)
+    except AttemptEnded as ended:  # it got no turn
+        return ended.outcome
+    except TaskInterrupted:
+        return Released(attempt.lease, started=False)
+    except Exception as error:  # the task itself meets any other error, if it needs that connection
+        if (seconds := back_off(attempt, error)) is not None:
+            return Snoozed(attempt.lease, delay=timedelta(seconds=seconds), is_imposed=True)
+    return None
 
 
 def back_off(attempt: Attempt, error: BaseException) -> float | None:

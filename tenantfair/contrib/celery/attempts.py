@@ -39,6 +39,8 @@ logger = logging.getLogger("celery.app.trace")
 
 # A broker would deliver it again at once, for as long as the task rejects it.
 _REQUEUE_DELAY: Final = timedelta(seconds=1)
+# The key in the state of a run that was put off after its task had been entered.
+_WAS_PUT_OFF: Final = "was_put_off"
 
 
 def celery_task(name: str) -> Task:
@@ -98,6 +100,7 @@ def execute(context: RunContext, first: Any) -> Any:
         tracer.revoke(task, request, "expired")
         raise AttemptEnded(runs.Expired(lease))
     _guard_connections(task)
+    replacing.mark_last_steps(task)
     hard, soft = time_limits(task.app, message)
     control = context.running.monitor.control
     with control.limited(hard, soft, SoftTimeLimitExceeded):
@@ -125,7 +128,13 @@ def receive_in_worker(args: Any, state: Any, attempt: int) -> None:
 
 
 def _is_redelivered(state: Any, attempt: int) -> bool:
-    return attempt > 1 or bool((state or {}).get("is_requeued"))
+    return attempt > 1 or any(map((state or {}).get, ("is_requeued", _WAS_PUT_OFF)))
+
+
+def state_when_put_off(state: Any, attempt: int) -> dict[str, Any] | None:
+    """Return the state with a mark, if this attempt or an earlier one may have entered the task."""
+    has_entered = (running := current.attempt.get()) is not None and running.has_entered
+    return {**(state or {}), _WAS_PUT_OFF: True} if has_entered or attempt > 1 else None
 
 
 def _starts_in_time(attempt: current.Attempt) -> bool:
@@ -156,7 +165,7 @@ def _guard_connections(task: Task) -> None:
             return function(*args, **kwargs)
         transactions, has_failed = OpenTransactions(), False
         try:
-            attempt.is_in_function = True
+            attempt.is_in_function = attempt.has_entered = True
             return function(*args, **kwargs)
         except BaseException as error:
             has_failed = not isinstance(error, TaskPredicate)
@@ -181,6 +190,7 @@ def report_failure(context: RunContext, error: BaseException) -> None:
             _fail(attempt, error)
     finally:
         state = {**(context.state or {}), "failures": context.running.lease.failures + 1}
+        state.pop(_WAS_PUT_OFF, None)  # as after a crash, an operator's retry starts afresh
         with suppress(StaleClaim), payloads.lifted_size_limit():
             context.checkpoint(state if attempt.result is None else state | {"result": attempt.result})
 
@@ -236,7 +246,7 @@ def _go_on_if_refused(attempt: current.Attempt, message: Message, retry: Retry) 
     cause = retry.exc if isinstance(retry.exc, BaseException) else retry
     if (seconds := refusals.back_off(attempt.context.running, cause)) is not None:
         delay = max(_time_until(message), timedelta(seconds=seconds))
-        _go_on(attempt, message.with_headers(retries=attempt.message.retries), None, delay)
+        _go_on(attempt, message.with_headers(retries=attempt.message.retries), None, delay, is_put_off=True)
 
 
 def _time_until(message: Message) -> timedelta:
@@ -251,7 +261,12 @@ def _await_last_step(attempt: current.Attempt, state: Any) -> NoReturn:
 
 
 def _go_on(
-    attempt: current.Attempt, message: Message, error: BaseException | None, delay: timedelta | None = None
+    attempt: current.Attempt,
+    message: Message,
+    error: BaseException | None,
+    delay: timedelta | None = None,
+    *,
+    is_put_off: bool = False,
 ) -> NoReturn:
     """End the attempt, and let the run continue with `message` when that is due."""
     running = attempt.context.running
@@ -261,6 +276,8 @@ def _go_on(
     state = {"message": message.stored(), "failures": lease.failures, "result": attempt.result}
     if message is attempt.message:
         state["is_requeued"] = True
+    if is_put_off:
+        state[_WAS_PUT_OFF] = True
     route = Route(message.queue, run_priority(message))
     cause = (error.exc or error.__context__) if isinstance(error, Retry) else None
     # A retry without an exception polls, as Celery's own tasks do. That is no failure.

@@ -32,6 +32,8 @@ class Attempt:
     following: frozenset[str] = frozenset()
     # Whether the task's function is running. It may call others, or itself, directly.
     is_in_function: bool = False
+    # Whether that function has been called.
+    has_entered: bool = False
     # Whether Celery has handled a failure: stored it, and called the hooks and the error callbacks.
     is_failure_handled: bool = False
     # What the result backend has last been given for this task. The outcome stores it.
@@ -61,6 +63,8 @@ attempt: Final[ContextVar[Attempt | None]] = ContextVar("tenantfair_celery_attem
 held: Final[ContextVar[list[Message] | None]] = ContextVar("tenantfair_celery_held", default=None)
 # While a group is sent: the writes that are made together at its end.
 deferred: Final[ContextVar[list[Write] | None]] = ContextVar("tenantfair_celery_deferred", default=None)
+# Whether the caller of `delay()` is in an event loop. Its queries are made in another thread.
+is_for_loop: Final = ContextVar("tenantfair_celery_is_for_loop", default=False)
 
 
 def write(function: Callable[[], None], creates: Sequence[NewRun] = ()) -> None:

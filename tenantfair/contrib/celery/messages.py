@@ -25,6 +25,8 @@ OWN_TASKS: Final = "celery.tenantfair."
 # The tasks that wait for a chord's members and send its body: ours, and Celery's for other result backends.
 JOIN: Final = f"{OWN_TASKS}join_chord"
 UNLOCK: Final = "celery.chord_unlock"
+# The header and option with the number of replacements that have led to a task.
+NESTING: Final = "replaced_task_nesting"
 
 _JSON: Final = "application/json"
 _REPR_CHARACTERS: Final = 1024
@@ -137,7 +139,7 @@ class Message:
     @property
     def nesting(self) -> int:
         """How many calls of `replace()` have led to this message."""
-        return int(self.headers.get("replaced_task_nesting") or 0)
+        return int(self.headers.get(NESTING) or 0)
 
     def time(self, header: str) -> datetime | None:
         """Return the time in the header `eta` or `expires`. Celery takes one without a zone for UTC."""

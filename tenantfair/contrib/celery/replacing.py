@@ -7,22 +7,38 @@ from __future__ import annotations
 
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from typing import Final
+from functools import cache, wraps
+from typing import Any, Final
 from uuid import UUID
 
-from celery import Task, states
+from celery import Signature, Task, states
 from celery.backends.base import DisabledBackend
 from django.db import transaction
 
 from tenantfair import runs
 from tenantfair.contrib.celery import canvas, current, ends, options, revoking
-from tenantfair.contrib.celery.messages import Message, latest_message
+from tenantfair.contrib.celery.messages import NESTING, Message, latest_message
 from tenantfair.exceptions import RunBusy, RunNotActive
 from tenantfair.runs.actions.single import cancel_unannounced, run_now
 
 # The signal that tells a run which has given up from one that was revoked, or cancelled by an operator.
 _GIVEN_UP: Final = "given up"
 _SHORTEST_PAUSE: Final = timedelta(minutes=1)
+
+
+@cache
+def mark_last_steps(task: Task) -> None:
+    """Have the last step of the task's replacements marked. Celery misses one inside the body of a chord."""
+    on_replace = task.on_replace
+
+    @wraps(on_replace)
+    def mark(sig: Signature) -> Any:
+        for step in canvas.steps([sig]):
+            if step["options"].get("task_id") == task.request.id:
+                step["options"][NESTING] = task.request.get(NESTING, 0) + 1
+        return on_replace(sig)
+
+    task.on_replace = mark
 
 
 def note_step(attempt: current.Attempt, message: Message) -> None:

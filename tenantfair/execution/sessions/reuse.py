@@ -96,7 +96,7 @@ def reset_for_next_task(connection: Any, origin: Origin, targets: dict[str, Targ
     if internals.has_handlers(session):
         return False
     if not origin.is_lasting:
-        if targets is None or _has_own_way_to_connect(type(connection)):
+        if targets is None or has_own_way_to_connect(type(connection)):
             return False
         known = targets.setdefault(origin.target, known)
     try:
@@ -128,10 +128,14 @@ def prepare_for_pool(connection: Any) -> None:
 
 def resume(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
     """Prepare a session for use after its reset. Return False if it does not answer."""
-    zone = time_zone.encode() if time_zone else None
+    return answers(session, statement("restore_session").encode(), time_zone.encode() if time_zone else None)
+
+
+def answers(session: psycopg.Connection[Any], command: bytes = b"", *values: bytes | None) -> bool:
+    """Return whether the session runs a command in time. The empty one changes nothing."""
     try:
         with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
-            _send(session, statement("restore_session").encode(), zone)
+            _send(session, command, *values)
     except psycopg.Error:
         return False
     return not deadline.expired
@@ -156,7 +160,7 @@ def _reset(connection: Any, origin: Origin) -> bool:
     return True
 
 
-def _has_own_way_to_connect(backend: Any) -> bool:
+def has_own_way_to_connect(backend: Any) -> bool:
     """Return whether the backend may choose a tenant's database, or set up what the reset removes."""
     methods = (backend.get_connection_params, backend.get_new_connection)
     return not all(getattr(method, "__module__", "").startswith("django.") for method in methods)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -12,15 +12,17 @@ from typing import Any, Final
 
 import psycopg
 from django.core.exceptions import ImproperlyConfigured
-from django.db import Error, connections
+from django.db import DEFAULT_DB_ALIAS, Error, connections
 from django.utils.connection import ConnectionDoesNotExist
 
 from tenantfair.claim.records import Lease
 from tenantfair.db.deadlines import shut_down
+from tenantfair.db.sqlstates import UNKNOWN_ALIAS
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import has_running_loop
 from tenantfair.execution.sessions import pools, reuse
 from tenantfair.execution.sessions.queries import cancel_queries, is_busy
+from tenantfair.execution.sessions.reserved import ReservedSession
 from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.transactions import in_transaction, log_left_open
 from tenantfair.execution.sessions.turns import Turn, Turns
@@ -42,6 +44,8 @@ class TaskSessions:
         self.opened: list[Any] = []
         self._thread = threading.get_ident()
         self._wrappers: list[Wrapper] = []
+        # By connection, until the task's first query.
+        self._reserved: dict[Any, ReservedSession] = {}
 
     def open(self) -> None:
         """Prepare this thread's connections to take a turn, and an idle or a pooled session."""
@@ -56,15 +60,31 @@ class TaskSessions:
             ):  # it is gone, or lacks its driver
                 self.store.forget(alias)
                 continue
-            if connection.vendor == "postgresql":
-                self._wrappers.append(wrapper := Wrapper.of(connection))
-                wrapper.open_session = partial(self._open_session, connection, settings)
+            self._wrap(connection, settings)
+
+    def reserve(self, alias: str) -> None:
+        """Get the session with which the task will connect to `alias`, unless it is connected."""
+        connection = connections[alias]
+        self._wrap(connection, connections.settings[alias])
+        if connection.vendor == "postgresql" and connection.connection is None:
+            self._reserved[connection] = ReservedSession(connection)
+
+    def release_reserved(self) -> None:
+        """Give back the reserved sessions that the task has not used."""
+        while self._reserved:
+            self._reserved.popitem()[1].release()
+
+    def _wrap(self, connection: Any, settings: dict[str, Any]) -> None:
+        if connection.vendor == "postgresql" and (wrapper := Wrapper.of(connection)) not in self._wrappers:
+            self._wrappers.append(wrapper)
+            wrapper.open_session = partial(self._open_session, connection, settings)
 
     def close(self) -> None:
         """Discard this thread's connections, keep the sessions that may serve again, and end its turn."""
         try:
             while self._wrappers:  # the task may keep a connection object
                 self._wrappers.pop().open_session = None
+            self.release_reserved()
             for connection in dict.fromkeys([*connections.all(initialized_only=True), *self.opened]):
                 with suppress(AttributeError):  # a connection that the task has made itself is not listed
                     del connections[connection.alias]
@@ -86,15 +106,19 @@ class TaskSessions:
         if self.lease is not None:
             self._take_turn(self.lease, connection.alias)
         if reuse.is_pooled(connection):
-            return pools.get_patiently(connection.pool, partial(connect, params))
+            get = partial(connect, params)
+            return self._take_reserved(connection) or pools.get_patiently(connection.pool, get)
         if connection in self.opened:  # the task has closed it in order to get a new session
-            return connect(params)
+            return self._take_reserved(connection) or connect(params)
         current = connections.settings.get(connection.alias, settings)
         if current is not settings and connection.settings_dict is settings:
             # The task has defined the alias anew, and cannot know that its connection object existed before.
             connection.settings_dict = current
             params = connection.get_connection_params()
-        return self.store.take(connection) or connect(params)
+        return self._take_reserved(connection) or self.store.take(connection) or connect(params)
+
+    def _take_reserved(self, connection: Any) -> Any:
+        return (reserved := self._reserved.pop(connection, None)) and reserved.take(connection)
 
     def _take_back(self, connection: Any) -> None:
         try:
@@ -134,6 +158,14 @@ class Running:
         if (own := self.by_thread.get(threading.get_ident())) is not None:
             own.lease = lease
         return (own.turns.admit(lease) if own and own.turns else None) or pools.admit(lease)
+
+    def reserve(self, aliases: Iterable[str]) -> None:
+        """Get sessions for this thread's task. One for another thread is only tried, and left free for it."""
+        if (own := self.by_thread.get(threading.get_ident())) is not None:
+            for alias in sorted(aliases):  # the unknown one is first
+                own.reserve(alias or DEFAULT_DB_ALIAS)
+                if alias == UNKNOWN_ALIAS:
+                    own.release_reserved()
 
     def on_connect(self, connection: Any, **_: Any) -> None:
         """Note a new connection. It receives `connection_created` during `leftovers.watching()`."""

@@ -29,6 +29,7 @@ from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.sql import statement
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections.own import WorkerConnections
+from tenantfair.worker.connections.shortages import Shortages
 from tenantfair.worker.waiting import Wakeup
 
 DISPATCHER: Final = "dispatcher"
@@ -64,6 +65,7 @@ class Availability:
         self._silent_since: float | None = None
         self._excuses: Counter[UUID] = Counter()
         self._refusals: Counter[UUID] = Counter()
+        self.shortages = Shortages(config.using)
         # Whether the dispatcher has to call `verify()` before it claims again.
         self.in_doubt = False
 
@@ -182,6 +184,8 @@ class Availability:
 
         A refused connection is excused too, but is no outage: the worker's own connections still work.
         """
+        if isinstance(error, sqlstates.Refusal):
+            self.shortages.note(lease, error.args)
         if sqlstates.is_refusal(error):
             return self._excuses_refusal(lease)
         signs = list(filter(sqlstates.is_unavailable, sqlstates.driver_errors(error)))

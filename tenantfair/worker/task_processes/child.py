@@ -170,7 +170,8 @@ class Child:
         signs = filter(sqlstates.is_unavailable, sqlstates.driver_errors(error))
         if not (states := [sign.sqlstate for sign in signs]):
             return False
-        self._send(messages.Outage(states))
+        is_refusal = isinstance(error, sqlstates.Refusal)
+        self._send(messages.Refused(error.args) if is_refusal else messages.Outage(states))
         return self._answers.get()
 
     # The second thread
@@ -193,8 +194,8 @@ class Child:
         match (
             message := self._worker.recv() if not self._is_busy or self._worker.poll(_CHECK_SECONDS) else None
         ):
-            case Order():
-                self._monitor = LeaseMonitor(excuses=self._is_excused)
+            case Order(scarce_aliases=scarce):
+                self._monitor = LeaseMonitor(excuses=self._is_excused, scarce_aliases=lambda: scarce)
                 self._monitor.control.on_deadline = self._on_deadline
                 self._is_busy, self._reported = True, None
                 self._orders.put(message)

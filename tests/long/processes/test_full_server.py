@@ -1,6 +1,7 @@
 """Worker processes on a server with PostgreSQL's default of 100 connections."""
 
 import json
+import re
 from contextlib import closing
 
 import psycopg
@@ -8,6 +9,7 @@ import pytest
 
 from example_project.devserver.postgres import PrivateServer
 from tests.long.processes.stage import Stage, until
+from tests.long.processes.test_celery import APP, send
 
 
 @pytest.fixture
@@ -92,3 +94,53 @@ def test_a_connection_limit_costs_no_retry_wherever_the_task_runs(stage, monkeyp
 
     stage.until_all("completed")
     assert failures(stage) == 0
+
+
+PLACES = {
+    "threads": ("mail_and_query", []),
+    "processes": ("mail_and_query", ["--pool=processes"]),
+    "single use": ("mail_and_query_apart", []),
+    "own loop": ("mail_and_query_on_loop", []),
+    "shared loop": ("mail_and_query_on_loop", ["--event-loop"]),
+    "a loop's job": ("mail_and_query_in_a_job", ["--event-loop"]),
+    "celery": (None, []),
+    "celery's processes": (None, ["--pool=processes", "--max-tasks=1"]),
+}
+
+
+@pytest.mark.parametrize(
+    ("place", "has_pool"),
+    [*((place, False) for place in PLACES), ("threads", True), ("shared loop", True), ("celery", True)],
+)
+def test_only_the_run_that_met_the_first_refusal_repeats_its_mail(stage, monkeypatch, place, has_pool):
+    def enqueue(count):
+        if name:
+            stage.enqueue(f"connection_tasks.{name}", count=count)
+        else:
+            stage.query("UPDATE tenantfair_run SET wake_at = now() WHERE run_id = ANY(%s)", sent[-count:])
+            del sent[-count:]
+
+    def put_off():
+        return re.findall(r"Run (\S+) is put off", worker.said())
+
+    name, options = PLACES[place]
+    monkeypatch.setenv("PROCESS_POOL", "1" * has_pool)
+    if not name:
+        stage.tenantfair["CELERY"] = {"APP": APP}
+        send(stage, *["mail_and_query.apply_async(countdown=3600)"] * 4)
+        sent = [row["run_id"] for row in stage.query("SELECT run_id FROM tenantfair_run")]
+    worker = stage.start_worker("--concurrency=3", *options)
+    stage.until_completed(*stage.enqueue("loop_tasks.apart"))
+    stage.query("ALTER ROLE shop CONNECTION LIMIT 1")
+
+    enqueue(1)
+    until(put_off, "the first run is put off")
+    enqueue(3)
+    until(lambda: len(set(put_off())) == 4 and len(put_off()) > 5, "all runs are put off, and some again")
+    assert len(stage.ledger.events("mail")) == 1
+    stage.query("ALTER ROLE shop CONNECTION LIMIT -1")
+
+    stage.until_all("completed")
+    mails = stage.ledger.events("mail")
+    assert (len(mails), failures(stage)) == (5, 0)
+    assert name or sum(mail["redelivered"] for mail in mails) == 1

@@ -1,0 +1,139 @@
+"""After a refusal, a worker gets a session before it calls the task, and changes nothing else for it."""
+
+from functools import partial
+
+import pytest
+from django.db import connections
+from django.db.backends.signals import connection_created
+
+from tenantfair.runs import Completed, Snoozed
+from tenantfair.worker.connections import shortages
+from tests.execution.steps import async_step, lease_for, one_slot, step
+from tests.execution.test_isolation import ALIAS, configure, pid, sql  # noqa: F401
+from tests.support.db.refusals import refused_role  # noqa: F401
+from tests.support.worker_parts import until
+
+
+@pytest.fixture
+def role(refused_role):  # noqa: F811
+    return refused_role
+
+
+@pytest.fixture
+def slot(role, configure, settings):  # noqa: F811
+    """A slot whose task has been refused a connection to ALIAS, for the tenant acme."""
+    settings.TENANTFAIR = settings.TENANTFAIR | {"KEEP_CONNECTIONS": False}
+    configure(USER=role, PASSWORD=role, CONN_MAX_AGE=0)
+    with one_slot() as slot:
+        assert isinstance(slot.outcome(pid), Snoozed)
+        yield slot
+
+
+def allow(role, count):
+    sql(f"ALTER ROLE {role} CONNECTION LIMIT {count}", "default")
+
+
+def sessions(role):
+    listed = f"SELECT coalesce(array_agg(pid), '{{}}') FROM pg_stat_activity WHERE usename = '{role}'"
+    return sql(listed, "default")[0]
+
+
+def is_called(slot, **changes):
+    slot.rig.launch(lease_for(lambda: None, **changes))
+    return isinstance(slot.rig.next_outcome(), Completed)
+
+
+def test_the_task_is_not_called_while_it_would_be_refused_also_with_manual_recovery(slot, settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"LEASE_RECOVERY": "manual"}
+    calls = []
+
+    assert (type(slot.outcome(lambda: calls.append(1))), calls) == (Snoozed, [])
+
+
+def test_another_task_and_another_tenant_of_a_further_alias_connect_no_earlier(slot):
+    assert [is_called(slot, through=each) for each in (async_step, step)] == [True, False]
+    assert is_called(slot, tenant_id="globex")
+
+
+def test_a_refusal_by_the_default_database_counts_for_all_tenants():
+    known = shortages.Shortages("east")
+
+    known.note(lease_for(pid), ["default", "east", "own"])
+
+    assert known.aliases(lease_for(pid, tenant_id="globex")) == ("default", "east")
+
+
+def test_a_refusal_is_forgotten(slot, monkeypatch):
+    monkeypatch.setattr(shortages, "_REMEMBERED_SECONDS", 0)
+
+    assert is_called(slot)
+
+
+def test_a_run_that_has_used_up_its_refusals_gets_its_call(slot):
+    lease = lease_for(lambda: None)
+    outcomes = [slot.rig.launch(lease) or type(slot.rig.next_outcome()) for _ in range(31)]
+
+    assert outcomes == [Snoozed] * 30 + [Completed]
+
+
+def test_the_task_gets_the_reserved_session_although_the_server_has_filled_up_since(slot, role):
+    allow(role, -1)
+
+    def task():
+        allow(role, 0)
+        return [sessions(role), pid()]
+
+    reserved, used = slot.run(task)
+    assert used in reserved
+
+
+def test_a_session_that_the_task_has_not_used_is_closed(slot, role):
+    allow(role, -1)
+
+    assert slot.run(partial(sessions, role)) != []
+    until(lambda: sessions(role) == [], "the session ends")
+
+
+def test_a_pool_gets_an_unused_session_back(slot, configure):  # noqa: F811
+    configure(CONN_MAX_AGE=0, OPTIONS={"pool": {"min_size": 1, "max_size": 1}})
+
+    assert slot.run(lambda: connections[ALIAS].pool.get_stats()["pool_available"]) == 0
+    assert slot.run(pid)
+
+
+def test_a_session_that_has_ended_before_the_first_query_is_replaced(slot, role):
+    allow(role, -1)
+
+    def task():
+        sql(f"SELECT pg_terminate_backend({sessions(role)[0]}, 30000)", "default")
+        return pid()
+
+    assert slot.run(task)
+
+
+@pytest.mark.parametrize("is_new_alias", [False, True])
+def test_a_task_that_points_the_alias_at_its_tenants_database_gets_that_one(slot, role, is_new_alias):
+    allow(role, -1)
+
+    def task():
+        if is_new_alias:
+            connections.settings[ALIAS] = connections.settings[ALIAS] | {"NAME": "postgres"}
+        else:
+            connections[ALIAS].settings_dict["NAME"] = "postgres"
+        return sql("SELECT current_database()")
+
+    assert slot.run(task) == ["postgres"]
+
+
+def test_the_receivers_of_a_new_connection_are_called_at_the_first_query(slot, role, request):
+    allow(role, -1)
+    events = []
+
+    def receiver(connection, **_):
+        events.append(connection.alias)
+
+    connection_created.connect(receiver)
+    request.addfinalizer(partial(connection_created.disconnect, receiver))
+    slot.run(lambda: [events.append("task"), pid()])
+
+    assert events == ["task", ALIAS]

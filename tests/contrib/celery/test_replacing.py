@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 import pytest
-from celery import chord
+from celery import chord, group
 from celery.exceptions import ChordError
 
 from tenantfair import runs
@@ -101,3 +101,39 @@ def test_a_repeated_step_does_not_run_the_last_one_again():
     assert isinstance(drain()[-1], runs.Completed)
     runs.interrupt(crashed.lease.run_id)
     assert len(drain()) == 1
+
+
+def gathered():
+    return group(echo.si(1), echo.si(2)) | stored.total.s()
+
+
+# In each, Celery moves the last step into the body of a chord.
+SHAPES = {
+    "two steps after a group": lambda: gathered() | echo.s(),
+    "a step before": lambda: echo.si(0) | gathered() | echo.s(),
+    "a chain as the body": lambda: chord([echo.si(1), echo.si(2)], stored.total.s() | echo.s()),
+    "a chord in the body": lambda: chord([echo.si(0), echo.si(0)], echo.s() | gathered() | echo.s()),
+    "one member": lambda: chord([echo.si(3)], stored.total.s() | echo.s()),
+}
+AROUND = {
+    "alone": (lambda task: task, 3),
+    "in a chain": (lambda task: task | echo.s(), 3),
+    "in a chord": (lambda task: chord([task, echo.si(4)], stored.total.s()), 7),
+}
+
+
+@app.task(name="take_shape", bind=True)
+def take_shape(self, shape):
+    return self.replace(SHAPES[shape]())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shape", SHAPES)
+def test_it_ends_with_a_last_step_inside_the_body_of_a_chord(any_backend, shape):  # noqa: F811
+    results = [(surround(take_shape.si(shape)).delay(), value) for surround, value in AROUND.values()]
+
+    for seconds in range(0, 50, 2):
+        drain(now=timedelta(seconds=seconds))
+
+    assert [fresh(result).result for result, _ in results] == [value for _, value in results]
+    assert unended() == 0

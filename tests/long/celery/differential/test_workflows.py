@@ -1,0 +1,47 @@
+"""Random workflows that end on Celery's own worker with Redis end in the same way here."""
+
+import json
+import os
+from collections import Counter, defaultdict
+from contextlib import closing
+
+from tests.long.celery.differential.drawing import draw
+from tests.long.celery.differential.test_differential import Side
+from tests.support.redis_server import private_redis
+
+# WORKFLOWS=1000:1500 tries other seeds.
+SEEDS = range(*map(int, os.environ.get("WORKFLOWS", "0:100").split(":")))
+
+
+def observe(side, worker, seeds):
+    """Return the end and the inputs of each workflow that has ended."""
+    worker.until_said("serving ['celery']")
+    code = f"from {__package__}.workflows import play; play({list(seeds)})"
+    done = side.manage("shell", "--command", code)
+    assert done.returncode == 0, done.stderr
+    given = inputs(side)
+    return {
+        int(seed): (end, given[int(seed)]) for seed, end in json.loads(done.stdout.splitlines()[-1]).items()
+    }
+
+
+def inputs(side):
+    """Return for each workflow how often each step has got which arguments."""
+    found = defaultdict(Counter)
+    for name, *event in map(json.loads, side.events.read_text().splitlines()):
+        if name == "input":
+            found[int(event[0].partition(".")[0])][json.dumps(event)] += 1
+    return found
+
+
+def test_each_step_gets_the_same_input_and_no_run_is_left(make_stage):
+    with private_redis() as port, closing(Side(make_stage(), "redis", f"redis://127.0.0.1:{port}")) as side:
+        expected = observe(side, side.start_celery(), SEEDS)
+    with closing(Side(make_stage(), "ours", "tenantfair://")) as side:
+        seen = observe(side, side.start_worker(), expected)
+        unfinished = side.query("SELECT task_path, state FROM tenantfair_run WHERE finished_at IS NULL")
+
+    assert len(expected) > len(SEEDS) / 2
+    for seed, there in expected.items():
+        assert seen.get(seed) == there, draw(seed)
+    assert unfinished == []

@@ -30,11 +30,14 @@ FILES = {
         import asyncio, os
         from concurrent.futures import ThreadPoolExecutor
         from contextlib import nullcontext
+        from functools import partial
+        from itertools import product
         from threading import Barrier, Thread
         from unittest.mock import patch
         from asgiref.sync import async_to_sync, sync_to_async
         from celery import Celery
         from django.contrib.contenttypes.models import ContentType
+        from django.core.exceptions import SynchronousOnlyOperation
         from django.db import connection
         from django_tenants.utils import schema_context
         from tenantfair import task
@@ -108,6 +111,55 @@ FILES = {
                 SEEN["unsafe, in globex"] = asyncio.run(in_loop("globex"))
             SEEN["afterwards"] = own_id()
 
+        ALL_LOOKED, ALL_SWITCHED = Barrier(2, timeout=60), Barrier(2, timeout=60)
+
+        def switch_in_between():
+            ALL_LOOKED.wait()
+            if connection.schema_name == "globex":
+                visit_public()
+            ALL_SWITCHED.wait()
+
+        @task
+        async def beside_a_switch():
+            await sync_to_async(own_id)()
+            await sync_to_async(switch_in_between)()
+            if current_tenant() == "acme":
+                SEEN["acme"] = own_id()
+
+        def id_or_error():
+            try:
+                return own_id()
+            except SynchronousOnlyOperation:
+                return "raises"
+
+        def look_in(schema):
+            with schema_context(schema):
+                return own_id()
+
+        def stay_in(schema):
+            connection.set_schema(schema)
+            return own_id()
+
+        async def with_a_pool(job, looks_in_child, executor):
+            await sync_to_async(job, thread_sensitive=False, executor=executor)()
+            if executor:  # its thread goes on with another customer
+                busy, done = Barrier(2, timeout=60), Barrier(2, timeout=60)
+                executor.submit(lambda: (stay_in("globex"), busy.wait(), done.wait()))
+                busy.wait()
+            if looks_in_child:
+                await asyncio.gather(sync_to_async(own_id)())
+            found = id_or_error()
+            if executor:
+                done.wait()
+            return found
+
+        @task
+        def with_pools():
+            visits = [partial(way, schema) for way in (look_in, stay_in) for schema in ("public", "globex")]
+            for job, looks_in_child, is_shared in product([own_id, *visits], (False, True), (False, True)):
+                with ThreadPoolExecutor(1) if is_shared else nullcontext() as executor:
+                    SEEN[len(SEEN)] = async_to_sync(with_a_pool)(job, looks_in_child, executor)
+
         @app.task
         def of_celery():
             look()
@@ -142,8 +194,16 @@ FILES = {
 
         def in_loops_of_a_task():
             jobs.with_loops.using(tenant="acme").enqueue()
-            drain()  # a worker's own threads would clear the cache when they connect
+            drain()
             return jobs.SEEN
+
+        def beside_a_switch():
+            return [side_by_side(jobs.beside_a_switch.enqueue, event_loop=each) for each in (False, True)]
+
+        def after_pools():
+            jobs.with_pools.using(tenant="acme").enqueue()
+            drain()
+            return list(jobs.SEEN.values())
 
         def switched_by_the_task():
             return side_by_side(jobs.switching.enqueue)
@@ -176,3 +236,13 @@ def test_an_event_loop_that_a_task_starts_gets_the_ids_of_the_schema_that_its_qu
     others = {"in public": True, "unsafe, in globex": IDS["globex"]}
 
     assert project.evaluate("in_loops_of_a_task") == own | others
+
+
+def test_a_coroutine_keeps_what_it_has_looked_up_while_another_task_switches_schemas(project):
+    assert project.evaluate("beside_a_switch") == [{"acme": IDS["acme"]}] * 2
+
+
+def test_whatever_a_pools_thread_does_a_loop_gets_its_own_id_or_an_error(project):
+    seen = project.evaluate("after_pools")
+
+    assert (len(seen), set(seen) - {"raises", IDS["acme"]}) == (20, set())

@@ -6,7 +6,11 @@ MUTANTS = (
     Mutant(
         "content-types-by-schema",
         "With django-tenants, a task gets the content types of its own schema.",
-        PythonFunction("tenantfair.db.content_types._key", "(alias, schema)", "alias"),
+        PythonFunction(
+            "tenantfair.db.content_types._get_cache",
+            "by_schema = by_connection[connection] = {schema: {}}",
+            "by_schema = {schema: cache}",
+        ),
         "db/test_content_types.py::test_each_schema_gets_its_own_ids_and_asks_for_them_once",
     ),
     Mutant(

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from typing import Final
 from uuid import UUID, uuid5
 
@@ -25,7 +26,18 @@ from tenantfair.run_ids import new_run_id
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.enqueuing.creating import create
 from tenantfair.runs.new import Preparation, run_defaults
-from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, chosen_tenant, tenant_from, unless_refused
+from tenantfair.telemetry.logs import EventLog
+from tenantfair.tenants import (
+    TENANTLESS,
+    TenantKey,
+    Tenantless,
+    chosen_tenant,
+    run_scope,
+    tenant_from,
+    unless_refused,
+)
+
+log = EventLog(logging.getLogger("tenantfair.runs"))
 
 _HIGHEST_PRIORITY: Final = 100
 
@@ -126,14 +138,34 @@ def default_tenant() -> TenantKey | Tenantless:
 def new_run(message: Message) -> runs.NewRun:
     """Return the run that is to execute `message`."""
     task = task_named(message.name)
+    tenant = _tenant(message, unless_refused(_other_schema(message, task)) or _current_tenant(task))
+    if current.is_for_loop.get() and not message.is_celerys_own and _is_public_by_default(tenant):
+        _warn_of_loop()
     return runs.NewRun(
         task=task,
         args=[message.stored()],
-        tenant_id=_tenant(message, unless_refused(_other_schema(message, task)) or _current_tenant(task)),
+        tenant_id=tenant,
         run_id=message.run_id,
         run_after=message.time("eta"),
         queue_name=message.queue,
         priority=run_priority(message),
+    )
+
+
+def _is_public_by_default(tenant: TenantKey | Tenantless) -> bool:
+    """Return whether only the schema in which django-tenants' connections begin has decided on `tenant`."""
+    connection, public = tenant_connection(), public_schema()
+    if connection is None or connection.schema_name != public or tenant not in (TENANTLESS, public):
+        return False
+    return get_settings().has_tenants and run_scope() is None and chosen_tenant() is None
+
+
+@cache
+def _warn_of_loop() -> None:
+    log.warning(
+        "sent_for_public",
+        "An event loop has sent a Celery task for the public schema, because its own connection is not in the"
+        " request's. In an async view, write `await sync_to_async(task.delay)(...)`. This is logged once",
     )
 
 

@@ -222,7 +222,11 @@ def from_any_thread(function: Callable[[], T]) -> T:
     its connections, which Django's pool would then never get back.
     """
     if has_running_loop():
-        return on_other_connections(function)
+        before = current.is_for_loop.set(True)
+        try:
+            return on_other_connections(function)
+        finally:
+            current.is_for_loop.reset(before)
     if current.attempt.get() is not None:  # the worker takes a task's connections back
         return function()
     unopened = [connections[alias] for alias in pooled_aliases() if connections[alias].connection is None]

@@ -186,11 +186,20 @@ def _refuse_lost_tenant() -> None:
         raise InvalidTenant(
             "tenant_id is None, and this request has no tenant. To act on all tenants, leave tenant_id out"
         )
-    if any(map(_names_tenant_by_itself, task_backends)):
+    if _is_in_unnamed_schema() or any(map(_names_tenant_by_itself, task_backends)):
         raise InvalidTenant(
             "tenant_id is None, but django-tenants' schema or OPTIONS['tenant'] names a tenant, which"
             " current_tenant() does not return. Pass that tenant. To act on all tenants, leave tenant_id out"
         )
+
+
+def _is_in_unnamed_schema() -> bool:
+    """Return whether the connection is in a customer's schema although no tenant is current."""
+    if (connection := tenant_connection()) is None or connection.schema_name == public_schema():
+        return False
+    with suppress(Exception):  # a user whom the project's function refuses has none
+        return current_tenant() is None
+    return True
 
 
 def _names_tenant_by_itself(alias: str) -> bool:

@@ -19,7 +19,7 @@ from tenantfair import databases, placement
 from tenantfair.core.task_options import Seconds, UniqueKey
 from tenantfair.db import Database, wakeups
 from tenantfair.db.transactions import Transactions
-from tenantfair.exceptions import PartlyEnqueued, RunExists
+from tenantfair.exceptions import InvalidRun, PartlyEnqueued, RunExists
 from tenantfair.models import Run
 from tenantfair.runs.attempts import progress
 from tenantfair.runs.batches import marking, reading
@@ -27,6 +27,8 @@ from tenantfair.runs.batches.members import Members, backend_database
 from tenantfair.runs.enqueuing import backlog, unique_keys
 from tenantfair.runs.enqueuing.moved_tenants import Arrival
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation, variant_for
+from tenantfair.runs.outcomes import UNSET
+from tenantfair.runs.reading.owners import Owner
 from tenantfair.runs.states import IS_CLAIMED
 from tenantfair.sql import load
 from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
@@ -127,7 +129,11 @@ def _try_insert(database: Database, statement: str, columns: Columns, **params: 
 
 
 def enqueue_many(
-    runs: Iterable[NewRun], *, batch_id: UUID | str | None = None, using: str | None = None
+    runs: Iterable[NewRun],
+    *,
+    batch_id: UUID | str | None = None,
+    tenant_id: Owner = UNSET,
+    using: str | None = None,
 ) -> list[UUID]:
     """Create all of `runs` or none of them, and return their ids in the same order.
 
@@ -142,9 +148,14 @@ def enqueue_many(
 
     With `batch_id` the runs join the current stage of that batch, which must be open, or else it raises
     `BatchClosed`. If the stage ends before the caller's transaction does, the commit fails with 40001.
+    With `tenant_id` as well, another tenant's batch counts as unknown, and it raises `BatchNotFound`.
     """
     if batch_id is not None:
-        return _add_members(list(runs), reading.valid_id(batch_id), using)
+        return _add_members(list(runs), reading.valid_id(batch_id), tenant_id, using)
+    if tenant_id is not UNSET:
+        raise InvalidRun(
+            "tenant_id names the owner of batch_id; without a batch, give each NewRun its tenant"
+        )
     preparation = Preparation()
     prepared = [(new, preparation.columns(new)) for new in runs]
     ids = [columns.run_id for _, columns in prepared]
@@ -184,9 +195,10 @@ def enqueue_many(
     return [taken.get(run_id, run_id) for run_id in ids] if taken else ids
 
 
-def _add_members(runs: list[NewRun], batch_id: UUID, using: str | None) -> list[UUID]:
+def _add_members(runs: list[NewRun], batch_id: UUID, tenant_id: Owner, using: str | None) -> list[UUID]:
     def add(database: Database) -> list[UUID]:
         with database.read_committed():
+            reading.owned_id(batch_id, tenant_id, database.alias)
             batch = marking.require_open_until_commit(database, batch_id)
             members = Members(batch_id, batch.tenant_id, database, is_chosen=using is not None)
             rows = members.columns(runs, batch.stage)

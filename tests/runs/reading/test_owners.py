@@ -6,7 +6,7 @@ import pytest
 from asgiref.sync import async_to_sync
 
 from tenantfair import runs
-from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
+from tenantfair.exceptions import BatchNotFound, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.models import Batch, Run
 from tests.support.tasks import echo
 
@@ -34,6 +34,40 @@ def call(name, **arguments):
 
 def stored():
     return [*Run.objects.values(), *Batch.objects.values()]
+
+
+def test_every_function_that_takes_an_id_also_takes_a_tenant():
+    by_id = {name for name, parameters in PARAMETERS.items() if {"id", "run_id", "batch_id"} & {*parameters}}
+
+    assert {*BY_ID, "enqueue_many"} <= by_id
+    assert [name for name in by_id if "tenant_id" not in PARAMETERS[name]] == []
+
+
+def test_only_its_owner_adds_runs_to_a_batch_or_learns_that_it_is_closed():
+    def add(tenant_id):
+        return runs.enqueue_many([runs.NewRun(task=echo, args=[2])], batch_id=batch_id, tenant_id=tenant_id)
+
+    batch_id = runs.enqueue_batch([runs.NewRun(task=echo, args=[1])], tenant_id="acme")
+    assert runs.get(*add("acme")).batch_id == batch_id
+
+    for _ in ("open", "cancelled"):
+        before = stored()
+        for other, error in (
+            ("globex", BatchNotFound),
+            (runs.TENANTLESS, BatchNotFound),
+            (None, InvalidTenant),
+        ):
+            with pytest.raises(error):
+                add(other)
+        assert stored() == before
+        runs.cancel_batch(batch_id)
+
+
+def test_a_tenant_without_a_batch_is_refused_instead_of_ignored():
+    with pytest.raises(InvalidRun, match="give each NewRun its tenant"):
+        runs.enqueue_many([runs.NewRun(task=echo, args=[1], tenant_id="globex")], tenant_id="acme")
+
+    assert stored() == []
 
 
 def test_another_tenant_finds_nothing_and_none_is_no_tenant(name):

@@ -34,8 +34,8 @@ def allow(role, count):
 
 
 def sessions(role):
-    listed = f"SELECT coalesce(array_agg(pid), '{{}}') FROM pg_stat_activity WHERE usename = '{role}'"
-    return sql(listed, "default")[0]
+    listed = f"SELECT pid FROM pg_stat_activity WHERE usename = '{role}' AND datname = current_database()"
+    return sql(f"SELECT ARRAY({listed})", "default")[0]
 
 
 def is_called(slot, **changes):

@@ -1,5 +1,6 @@
 """Entries of PERIODIC give one run for each tick and tenant, and a bad one stops no other."""
 
+import math
 from concurrent.futures import Future
 from datetime import timedelta
 
@@ -76,7 +77,8 @@ def test_a_tick_whose_enqueue_fails_stays_open(settings, monkeypatch):
 
 
 @pytest.mark.parametrize("name", ["raises", "exits", "one_string", "bad_query", "gone"])
-def test_a_bad_callable_is_logged_and_stops_no_other_entry(settings, caplog, name):
+def test_a_bad_callable_is_logged_and_stops_no_other_entry(settings, caplog, monkeypatch, name):
+    monkeypatch.setattr("tenantfair.periodic.from_settings.jittered", lambda seconds: math.inf)  # no retry
     configure(settings, a=daily(tenants=f"{HERE}.{name}"), b=daily(task=f"{HERE}.gone"), c=None, d=daily())
     fire("2020-01-01 06:00")
     assert fired() == [("acme", at("2020-01-01 06:00"))]

@@ -64,3 +64,10 @@ async def mail_and_query_in_a_job():
 @task
 def mail_and_query_apart():
     mail_and_query.call()
+
+
+@task
+async def mail_slowly_and_query():
+    ledger.append({"event": "mail"})
+    await asyncio.sleep(0.2)
+    await Run.objects.aexists()

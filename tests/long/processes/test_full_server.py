@@ -140,7 +140,24 @@ def test_only_the_run_that_met_the_first_refusal_repeats_its_mail(stage, monkeyp
     assert len(stage.ledger.events("mail")) == 1
     stage.query("ALTER ROLE shop CONNECTION LIMIT -1")
 
-    stage.until_all("completed")
+    # A pool waits longer after each refusal.
+    until(lambda: set(stage.statuses()) == {"completed"}, "all complete", 180)
     mails = stage.ledger.events("mail")
     assert (len(mails), failures(stage)) == (5, 0)
     assert name or sum(mail["redelivered"] for mail in mails) == 1
+
+
+def test_coroutines_keep_the_few_sessions_that_come_free(stage):
+    worker = stage.start_worker("--event-loop", "--concurrency=100")
+    stage.until_completed(*stage.enqueue("loop_tasks.apart"))
+    stage.query("ALTER ROLE shop CONNECTION LIMIT 1")
+    stage.enqueue("connection_tasks.mail_slowly_and_query")
+    worker.until_said("is put off")
+    stage.enqueue("connection_tasks.mail_slowly_and_query", count=59)
+    until(lambda: worker.said().count("is put off") > 20, "many are refused")
+
+    own = "SELECT pid FROM pg_stat_activity WHERE usename = 'shop' AND datname = current_database()"
+    stage.query(f"ALTER ROLE shop CONNECTION LIMIT {len(stage.query(own)) + 3}")
+
+    until(lambda: set(stage.statuses()) == {"completed"}, "all complete", 180)
+    assert (len(stage.ledger.events("mail")), failures(stage)) == (61, 0)

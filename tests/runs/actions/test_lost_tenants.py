@@ -2,6 +2,7 @@
 
 from contextvars import ContextVar
 from io import StringIO
+from types import SimpleNamespace
 
 import pytest
 from django.contrib.auth.models import AnonymousUser, User
@@ -111,8 +112,18 @@ def test_the_public_schema_is_no_customer(action, name_by, monkeypatch):
     with pytest.raises(InvalidTenant):
         action(tenant_id=None, task=echo)
 
-    monkeypatch.setattr("tenantfair.runs.actions.bulk.tenant_connection", lambda: connection)
+    monkeypatch.setattr(
+        "tenantfair.runs.actions.bulk.tenant_connection", lambda: SimpleNamespace(schema_name="public")
+    )
     assert action(tenant_id=None, task=echo).changed == 2
+
+
+def test_none_is_refused_in_a_customers_schema_whatever_the_backend(action, monkeypatch):
+    in_acme = SimpleNamespace(schema_name="acme")
+    monkeypatch.setattr("tenantfair.runs.actions.bulk.tenant_connection", lambda: in_acme)
+
+    with pytest.raises(InvalidTenant, match="leave tenant_id out"):
+        action(tenant_id=current_tenant(), task=echo)
 
 
 def test_a_none_that_cannot_come_from_the_current_tenant_means_all(action, name_by):

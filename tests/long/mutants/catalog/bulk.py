@@ -18,6 +18,14 @@ MUTANTS = (
         "runs/actions/test_lost_tenants.py::test_none_is_refused_while_a_backend_names_a_customer",
     ),
     Mutant(
+        "bulk-lost-schema",
+        "In a customer's schema, `tenant_id=None` does not select the runs of all tenants.",
+        PythonFunction(
+            "tenantfair.runs.actions.bulk._is_in_unnamed_schema", "current_tenant() is None", "False"
+        ),
+        "runs/actions/test_lost_tenants.py::test_none_is_refused_in_a_customers_schema_whatever_the_backend",
+    ),
+    Mutant(
         "bulk-recheck",
         "A batch changes only the runs that still match.",
         PythonFunction(

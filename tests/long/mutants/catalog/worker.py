@@ -200,6 +200,16 @@ MUTANTS = (
         "execution/test_refusals.py::test_a_task_that_is_always_refused_fails_in_the_end_and_stops_no_claim",
     ),
     Mutant(
+        "reserved-target",
+        "A task that points an alias at its tenant's database does not get the session that was reserved.",
+        PythonFunction(
+            "tenantfair.execution.sessions.reserved.ReservedSession.take",
+            "reuse.target_of(connection) == self._target",
+            "True",
+        ),
+        "execution/test_reserved_sessions.py::test_a_task_that_points_the_alias_at_its_tenants_database_gets_that_one",
+    ),
+    Mutant(
         "session-kept",
         "A coroutine keeps a session that it has changed.",
         PythonFunction(

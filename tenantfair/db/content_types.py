@@ -41,7 +41,7 @@ def _get_cache(manager: object) -> Any:
     if type(cache := vars(manager)["_cache"]) is not dict:
         return cache
     # Not `connections[alias]`: a connection clears the cache while it is created.
-    own = next(filter(has_schemas, connections.all(initialized_only=True)), None)
+    own: Any = next(filter(has_schemas, connections.all(initialized_only=True)), None)
     last, tenant = _last_used.get()
     connection, tenant = (own, own and own.tenant) if _can_query(own) else (last, tenant)
     if connection is None or connection.tenant is not tenant:

@@ -28,6 +28,16 @@ def steps(signatures: _Signatures, *, members: bool = False) -> Iterator[Mapping
         yield from steps(signature.get("options", {}).get("chain"), members=members)
 
 
+def last_part(signature: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the single task or the group with which a signature ends."""
+    match signature.get("subtask_type"):
+        case "chain" if tasks := signature["kwargs"]["tasks"]:
+            return last_part(tasks[-1])
+        case "chord" if body := signature["kwargs"].get("body"):
+            return last_part(body)
+    return signature
+
+
 def step_ids(signatures: _Signatures, *, members: bool = False) -> list[str]:
     """Return the ids that the `steps()` have."""
     ids = (step.get("options", {}).get("task_id") for step in steps(signatures, members=members))

@@ -28,17 +28,17 @@ _SHORTEST_PAUSE: Final = timedelta(minutes=1)
 
 @cache
 def mark_last_steps(task: Task) -> None:
-    """Have the last step of the task's replacements marked. Celery misses one inside the body of a chord."""
-    on_replace = task.on_replace
+    """Have each replacement of the task end in one marked step. Celery misses the body of a chord."""
+    replace = task.replace
 
-    @wraps(on_replace)
-    def mark(sig: Signature) -> Any:
-        for step in canvas.steps([sig]):
-            if step["options"].get("task_id") == task.request.id:
-                step["options"][NESTING] = task.request.get(NESTING, 0) + 1
-        return on_replace(sig)
+    @wraps(replace)
+    def replace_marked(sig: Signature, *args: Any, **kwargs: Any) -> Any:
+        if canvas.last_part(sig).get("subtask_type") == "group":
+            sig |= task.app.tasks["celery.accumulate"].s(index=0)
+        canvas.last_part(sig)["options"][NESTING] = task.request.get(NESTING, 0) + 1
+        return replace(sig, *args, **kwargs)
 
-    task.on_replace = mark
+    task.replace = replace_marked
 
 
 def note_step(attempt: current.Attempt, message: Message) -> None:

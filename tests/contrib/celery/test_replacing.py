@@ -127,6 +127,23 @@ def take_shape(self, shape):
     return self.replace(SHAPES[shape]())
 
 
+@app.task(name="end_in_a_group", bind=True)
+def end_in_a_group(self):
+    return self.replace(gathered() | group(echo.s(), echo.s()))
+
+
+@pytest.mark.slow
+def test_a_group_at_the_end_of_a_chords_body_gives_its_results(any_backend):  # noqa: F811
+    task = end_in_a_group.si
+    results = [each.delay() for each in (task(), task() | echo.s(), chord([task(), echo.si(4)], echo.s()))]
+
+    for seconds in range(0, 50, 2):
+        drain(now=timedelta(seconds=seconds))
+
+    assert [fresh(result).result for result in results] == [[3, 3], [3, 3], [[3, 3], 4]]
+    assert unended() == 0
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
 def test_it_ends_with_a_last_step_inside_the_body_of_a_chord(any_backend, shape):  # noqa: F811

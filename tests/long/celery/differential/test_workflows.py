@@ -9,7 +9,8 @@ from tests.long.celery.differential.drawing import draw
 from tests.long.celery.differential.test_differential import Side
 from tests.support.redis_server import private_redis
 
-# WORKFLOWS=1000:1500 tries other seeds.
+# WORKFLOWS=200:300 tries other seeds. A few differ by Celery's fault: on Redis, a chord gets only a part of
+# the results if a member replaces itself by a chord whose body ends in a group.
 SEEDS = range(*map(int, os.environ.get("WORKFLOWS", "0:100").split(":")))
 
 

@@ -1,4 +1,4 @@
-"""Replays parts of two public job logs with the README's settings, beside FIFO with as many threads."""
+"""Replays parts of three public job logs with the README's settings, beside FIFO with as many threads."""
 
 import os
 import time
@@ -37,9 +37,11 @@ class Case(NamedTuple):
 
 NASA = Part("NASA", "NASA-iPSC-1993-3.1-cln.swf.gz", 0, 3000)
 GENTD = Part("GenTD26", "GenTD26-requests.swf.gz", 10_000, 2500)
+GRID = [Part(f"wagap, {jobs:,} jobs", "wagap-2013-first-3000.swf.gz", 0, jobs) for jobs in (1800, 3000)]
 # GenTD26 has the higher peaks, so its runs begin to wait at a lower load.
 LIGHT = Case(NASA, 0.5, 2.5, 1), Case(GENTD, 0.25)
 HEAVY = Case(NASA, 0.8), Case(GENTD, 0.5, 1.1, 0.4)
+OF_GRID = [Case(part, 0.5) for part in GRID]
 
 
 def compare(bench, cases):

@@ -401,6 +401,7 @@ _WORKERS = (
 _LOGS = {
     "light-logs": partial(logs.compare, cases=logs.LIGHT),
     "heavy-logs": partial(logs.compare, cases=logs.HEAVY),
+    "grid-logs": partial(logs.compare, cases=logs.OF_GRID),
 }
 WORKLOADS = {each.__name__: each for each in (noise, figures, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}
 WORKLOADS |= _LOGS

@@ -49,9 +49,9 @@ def from_task(error: BaseException) -> BaseException:
         entry = _slot(member, "__traceback__")
         if entry is None:
             continue
-        while _is_callers(entry) and entry.tb_next is not None:
+        while is_callers(entry.tb_frame) and entry.tb_next is not None:
             entry = entry.tb_next
-        if not _is_callers(entry) or issubclass(type(member), TenantFairError):
+        if not is_callers(entry.tb_frame) or issubclass(type(member), TenantFairError):
             BaseException.with_traceback(member, entry)
     return error
 
@@ -72,8 +72,9 @@ def frames_of(error: BaseException) -> list[FrameType]:
     return [frame for frame, _ in traceback.walk_tb(_slot(error, "__traceback__"))]
 
 
-def _is_callers(entry: TracebackType) -> bool:
-    module = f"{entry.tb_frame.f_globals.get('__name__')}."
+def is_callers(frame: FrameType) -> bool:
+    """Return whether a frame is of a package that lies between a worker and the function of a task."""
+    module = f"{frame.f_globals.get('__name__')}."
     # Another framework's entry point is named after its package.
     return module.startswith(_CALLERS) or module.partition(".")[0] in installed_frameworks()
 

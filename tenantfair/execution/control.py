@@ -11,11 +11,12 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
+from traceback import walk_tb
 from types import TracebackType
 from typing import Any
 
 from tenantfair.exceptions import TaskTimeout
-from tenantfair.execution import locks
+from tenantfair.execution import locations, locks
 
 
 class TaskInterrupted(BaseException):
@@ -30,6 +31,7 @@ class CallControl:
 
     __slots__ = (
         "_cancel",
+        "_coroutine",
         "_grace",
         "_is_awaited",
         "_is_coroutine",
@@ -85,6 +87,8 @@ class CallControl:
         self._lock = threading.Lock()
         self._is_awaited = self._is_coroutine = self._is_interrupted = self._was_warned = False
         self._cancel: Callable[[], object] | None = None
+        # The task's coroutine and the thread of its event loop, while it is awaited.
+        self._coroutine: tuple[object, int] | None = None
 
     def call(self, function: Callable[[], Any], timeout: float | None) -> Any:
         """Return `function()`. Raise `TaskTimeout` if it ends after `timeout`, however it ends."""
@@ -219,7 +223,11 @@ class CallControl:
                 self._cancel = partial(task.get_loop().call_soon_threadsafe, task.cancel)
             if self.is_asked:
                 raise asyncio.CancelledError
-            return await function(*args, **kwargs)
+            self._coroutine = (coroutine := function(*args, **kwargs)), threading.get_ident()
+            try:
+                return await coroutine
+            finally:
+                self._coroutine = None
 
         return run
 
@@ -301,6 +309,12 @@ class CallControl:
             traceback = TracebackType(traceback, frame, frame.f_lasti, frame.f_lineno or 0)
             frame = frame.f_back
         return traceback
+
+    def location(self) -> str:
+        """Return in a few words where the call is now."""
+        if (awaited := self._coroutine) is not None:
+            return locations.describe(locations.of_coroutine(*awaited, self.thread))
+        return locations.describe([frame for frame, _ in walk_tb(self.stack())])
 
 
 def _raise_in(thread: int, error: type[BaseException]) -> None:

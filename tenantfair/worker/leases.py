@@ -52,7 +52,17 @@ class HeldLease:
     follows_cancel: bool = False
     # What the attempt has done to a process. Its tenant is marked before its outcome is stored.
     harm: Harm | None = None
+    # Where its task was when `locate()` was last called. For a task process, it is None until that answers.
+    location: str | None = None
+    wants_location: bool = False
+    # Whether its outcome returns the run to the queue.
+    is_given_back: bool = False
     concluded: threading.Lock = field(default_factory=threading.Lock)
+
+    def locate(self) -> None:
+        """Find out where its task is. The thread that follows a task process asks that."""
+        self.location = None if self.kill_child else self.monitor.control.location()
+        self.wants_location = self.location is None
 
     def conclude(self) -> bool:
         """Return True to the first caller only, which gives the lease its outcome.

@@ -24,14 +24,18 @@ from tenantfair.core import values
 from tenantfair.core.task_options import Seconds
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.execution.locations import UNKNOWN
 from tenantfair.execution.sessions import pools
 from tenantfair.metrics.exposition import WorkerCollector
 from tenantfair.runs import Outcome
+from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.telemetry.failures import skip_unread_framework_records
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.databases import Databases
+from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.executor import Executor
+from tenantfair.worker.standstill import Standstill
 from tenantfair.worker.startup import preflight, reserve_split
 from tenantfair.worker.system import allocator
 from tenantfair.worker.system.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
@@ -162,6 +166,7 @@ class Worker:
         self._requests = StopRequests()
         self._databases = Databases(self.config, self._requests)
         self._executor = Executor(self.config)
+        self._standstill = Standstill()
         # One for each database that is served. The list is replaced whole, because other threads read it.
         self._runtimes: list[Runtime] = []
         self._metrics_server: MetricsServer | None = None
@@ -330,6 +335,7 @@ class Worker:
         if self._runtimes:
             self._executor.isolator.tend(is_draining=self._is_draining)
         self._databases.pool.announce()
+        self._standstill.check([runtime.context for runtime in self._runtimes])
         if config.until_idle and config.has_several:
             # No dispatcher notices when the last database to wait for begins to count as away.
             self._databases.stop_if_all_idle()
@@ -444,9 +450,18 @@ class Worker:
         """Give outcomes to the tasks that still run, so that their runs lose nothing with the process."""
         if self.drain_deadline is not None:
             self.on_drain(_CUT_OFF_SECONDS)
+        running = [
+            (each.config, held) for each in self._runtimes for held in each.context.leases.unconcluded()
+        ]
+        for _, held in running:
+            held.locate()
         for runtime in self._runtimes:
             runtime.timeouts.cut_off(self.postponed if self.config.has_supervisor else None)
-        if not self._wait_until_drained(_CUT_OFF_SECONDS):
+        is_drained = self._wait_until_drained(_CUT_OFF_SECONDS)
+        for config, held in running:
+            with config.naming_database():
+                self._log_cut_off(held)
+        if not is_drained:
             return self._abandon(EXIT_UNDRAINED)
         self.has_cut_off = True
         if self.is_retiring:
@@ -458,6 +473,15 @@ class Worker:
                 message = "Worker %s ends its process; the runs that did not end in time are then given back"
             self._log.warning("worker_abandoned", message, self.config.worker_id)
         return EXIT_UNDRAINED
+
+    def _log_cut_off(self, held: HeldLease) -> None:
+        """Name a run that loses its start. Nothing else would show one that every worker cuts off."""
+        if (held.is_given_back or not held.ended) and not held.monitor.lost.is_set():
+            lease, location = held.lease, held.location or UNKNOWN
+            message = "Run %s of %s is cut off at %s. If that repeats, let it save checkpoints and yield"
+            self._log.warning(
+                "run_cut_off", message, lease.run_id, lease.task_path, location, **run_facts(lease)
+            )
 
     def _abandon(self, code: int) -> int:
         left = sum(len(runtime.context.leases) for runtime in self._runtimes)

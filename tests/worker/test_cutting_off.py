@@ -8,6 +8,7 @@ from tenantfair.execution.control import CallControl
 from tenantfair.worker import EXIT_UNDRAINED, Worker
 from tenantfair.worker.services import timeouts
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
+from tests.support.docs_pages import ROOT
 from tests.support.factories import policy_in_force, run_in
 from tests.support.worker_parts import GATES
 from tests.worker import worker_tasks
@@ -51,11 +52,14 @@ def cut_off(name):
     ("task", "event_loop"),
     [(worker_tasks.endless, False), (worker_tasks.endless_async, False), (worker_tasks.endless_async, True)],
 )
-def test_a_task_cleans_up_while_the_run_is_still_its_own(patient, cut_off, name, task, event_loop):
+def test_a_task_cleans_up_while_the_run_is_still_its_own(patient, cut_off, name, task, event_loop, caplog):
     run = cut_off(task, event_loop=event_loop)
 
     assert GATES[f"{name} cleaned up as owner"].is_set()
     assert (run.state, run.claim_attempts, run.failures) == ("ready", 0, 0)
+    (warning,) = (each for each in caplog.records if getattr(each, "event", "") == "run_cut_off")
+    assert (warning.levelname, warning.run_id) == ("WARNING", str(run.run_id))
+    assert f"of {task.module_path} is cut off at {ROOT}/tests/" in warning.getMessage()
 
 
 def test_a_task_that_swallows_the_interruption_has_not_completed(patient, cut_off):
@@ -64,7 +68,7 @@ def test_a_task_that_swallows_the_interruption_has_not_completed(patient, cut_of
     assert (run.state, run.claim_attempts, run.failures) == ("ready", 0, 0)
 
 
-def test_a_task_that_has_returned_before_the_cut_completes(patient, cut_off, name, monkeypatch):
+def test_a_task_that_has_returned_before_the_cut_completes(patient, cut_off, name, monkeypatch, caplog):
     def hold_up(task_result, **_):
         GATES[f"{name} started"].set()
         GATES.wait(name)
@@ -76,6 +80,7 @@ def test_a_task_that_has_returned_before_the_cut_completes(patient, cut_off, nam
         assert cut_off(worker_tasks.echo).state == "completed"
     finally:
         signals.task_finished.disconnect(hold_up)
+    assert "is cut off" not in caplog.text
 
 
 @pytest.mark.slow

@@ -129,6 +129,7 @@ class Completer(Service):
         A lease that is known to be lost is dropped instead, unless it has a serial key to free or progress
         to keep. The heartbeat has counted that loss.
         """
+        held.is_given_back = isinstance(outcome, Released)
         self._leases.end(held)
         if seconds:
             self._ahead.note_run(seconds)

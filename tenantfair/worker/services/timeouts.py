@@ -228,6 +228,7 @@ class Timeouts(Service):
                     self._completer.put(held, outcome, time.monotonic() - held.taken_at)
                 else:
                     self._postponed[held.lease.claim_token] = held.monitor.meter.ending(outcome)
+                    held.is_given_back = isinstance(outcome, Released)
                     self._leases.leave_to_supervisor(held)
         finally:
             connections.close_all()

@@ -107,6 +107,8 @@ class ProcessAttempt:
                     self._kill_at += _REPORT_SECONDS
             case Report():
                 self._held.monitor.meter.latest = message
+            case messages.Location(text):
+                self._held.location = text
             case messages.Outage(states):
                 errors = ExceptionGroup("", list(map(_driver_error, states)))
                 self._child.send(self._held.monitor.excuses(errors))
@@ -117,7 +119,12 @@ class ProcessAttempt:
         monitor, now = self._held.monitor, time.monotonic()
         if monitor.draining.is_set():
             self._request(Request.DRAIN)
-        if monitor.control.is_cut_off:
+        # Read first, so that a process is always asked where it is before it is cut off.
+        is_cut_off = monitor.control.is_cut_off
+        if self._held.wants_location:
+            self._held.wants_location = False
+            self._child.send(Request.LOCATE)
+        if is_cut_off:
             self._request(Request.CUT_OFF)
             self._cut_off_at = min(self._cut_off_at, now + messages.UNWINDING_SECONDS)
         if monitor.lost.is_set():

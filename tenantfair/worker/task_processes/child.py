@@ -205,6 +205,8 @@ class Child:
                 self._must_cut_off = True
             case Request.LOSE:
                 self._monitor.lost.set()
+            case Request.LOCATE:
+                self._send_during_attempt(messages.Location(self._monitor.control.location()))
             case messages.Silent(alias):
                 running.disconnect_waiting(alias)
             case bool():
@@ -223,9 +225,12 @@ class Child:
             _interrupt(control, interrupt_softly)
         if (latest := monitor.meter.latest) != self._reported and now >= self._report_at:
             self._reported, self._report_at = latest, now + _REPORT_SECONDS
-            with self._sending:
-                if self._is_busy:  # after the outcome, it would count for the next run
-                    self._worker.send(latest)
+            self._send_during_attempt(latest)
+
+    def _send_during_attempt(self, message: object) -> None:
+        with self._sending:
+            if self._is_busy:  # after the outcome, it would count for the next run
+                self._worker.send(message)
 
 
 def _interrupt(control: CallControl, how: Callable[[CallControl], None]) -> None:

@@ -48,12 +48,16 @@ class Order(NamedTuple):
 
 
 class Request(Enum):
-    """To the process: the worker drains, has reached the drain timeout, has lost the run, or is done."""
+    """To the process: the worker drains, has reached the drain timeout, has lost the run, or is done.
+
+    `LOCATE` asks for a `Location`.
+    """
 
     DRAIN = auto()
     CUT_OFF = auto()
     LOSE = auto()
     EXIT = auto()
+    LOCATE = auto()
 
 
 class Silent(NamedTuple):
@@ -75,6 +79,12 @@ class Deadline(NamedTuple):
     moment: float
     timeout: float | None
     is_overdue: bool
+
+
+class Location(NamedTuple):
+    """From the process: where its task is."""
+
+    text: str
 
 
 class Outage(NamedTuple):

@@ -29,7 +29,15 @@ def warning(config: WorkerConfig) -> str | None:
         most = min(largest, json.loads(queue_caps).get(queue, largest))
         threads = sum(worker.threads for worker in capacity.serving(queue))
         workers = f"the live workers of the queue {queue!r}" if queue else "the live workers"
-        if 0 < threads <= most:
+        reserve = sum(worker.reserve for worker in capacity.serving(queue)) if share == "slots" else 0
+        if threads == reserve:
+            continue  # the workers that lend have not reported yet, or have ended
+        if threads == 1:
+            return (
+                f"One tenant's long runs can keep all other tenants waiting, because {workers} have only one"
+                " thread. Run more threads"
+            )
+        if threads <= most:
             remedy = (
                 f"Keep each tenant's weight or cap below {threads}"
                 if share == "slots"
@@ -39,7 +47,6 @@ def warning(config: WorkerConfig) -> str | None:
                 f"One tenant may have {most} runs in progress, and {workers} have {threads} threads,"
                 f" so its long runs can keep all other tenants waiting. {remedy}"
             )
-        reserve = sum(worker.reserve for worker in capacity.serving(queue)) if share == "slots" else 0
         if reserve and (weights := max(most, database.value("busy_weights"))) > reserve:
             return (
                 f"Weights entitle tenants to {weights} threads, and {workers} reserve only {reserve}, so a"

@@ -47,6 +47,17 @@ def test_the_limits_are_compared_with_all_live_threads(settings, cap, changes, t
     assert words in warning if words else warning is None
 
 
+@pytest.mark.parametrize(("changes", "reserve", "words"), [(SLOTS, 1, None), ({}, 0, "have only one thread")])
+def test_no_weight_or_cap_below_one_is_advised(settings, changes, reserve, words):
+    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100} | changes
+    policy.synchronize()
+    report_worker(threads=1, reserve=reserve)
+
+    warning = starvation.warning(Worker(concurrency=4).config)
+
+    assert words in warning if words else warning is None
+
+
 @pytest.mark.parametrize(("has_siblings", "expected"), [(False, [1, 1]), (True, [0, 1])])
 def test_a_worker_warns_once_and_first_lets_its_siblings_report(settings, caplog, has_siblings, expected):
     settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100}

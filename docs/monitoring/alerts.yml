@@ -1,6 +1,8 @@
 # Alert rules for Prometheus. Every worker and web process reports the same gauges, so the rules take their maximum.
 # tenantfair_problem and tenantfair_warning are what the dashboard's banner and tenantfair_health report.
-# If one Prometheus watches several projects, add the label that tells them apart to each `by (...)`.
+# If one Prometheus watches several projects, add the label that tells them apart to each `by (...)` and `on (...)`.
+# One reading can miss a trend or a sample, which must not end its alert. So those rules use max_over_time(). Where that
+# would also make a short incident fire, they do so only once ALERTS says that they fire.
 groups:
   - name: tenantfair
     rules:
@@ -26,7 +28,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No worker is alive on {{ $labels.database }}.
-          description: Look at the exit codes and logs of the workers.
+          description: Unless manage.py tenantfair_health blames the database, look at the exit codes and logs of the workers.
 
       - alert: TenantfairQueueUnserved
         expr: max by (database) (tenantfair_problem{kind="queue_unserved"}) > 0
@@ -46,15 +48,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Work on {{ $labels.database }} waits, and nothing moves.
-          description: manage.py tenantfair_health --show-tenants names the task and tenant that hold the threads, if any do.
+          description: manage.py tenantfair_health --show-tenants names the lock, the standby, or the task and tenant that hold the threads.
 
       - alert: TenantfairQueueLate
-        expr: max by (database, queue) (tenantfair_queue_late{level="problem"}) > 0
+        expr: >-
+          max by (database, queue) (tenantfair_queue_late{level="problem"}) > 0
+          or max by (database, queue) (max_over_time(tenantfair_queue_late{level="problem"}[2m])) > 0
+          and on (database, queue) ALERTS{alertname="TenantfairQueueLate", alertstate="firing"}
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: The queue {{ $labels.queue }} on {{ $labels.database }} is late.
-          description: Runs wait longer than QUEUE_MAX_WAIT. Add workers for this queue, or pause or cap the task that manage.py tenantfair_health names.
+          description: Runs wait longer than QUEUE_MAX_WAIT. manage.py tenantfair_health names a lock or a task that causes it. If it names only the queue, add workers for that.
 
       - alert: TenantfairRunsFailing
         expr: max by (database) (tenantfair_problem{kind=~"runs_failing|failures_rising"}) > 0
@@ -65,23 +70,41 @@ groups:
           description: The admin's dashboard groups the failures by task and error.
 
       - alert: TenantfairRetryLoop
-        expr: max by (database) (tenantfair_problem{kind="retry_loop"}) > 0
+        expr: >-
+          max by (database) (tenantfair_problem{kind="retry_loop"}) > 0
+          or max by (database) (max_over_time(tenantfair_problem{kind="retry_loop"}[2m])) > 0
+          and on (database) ALERTS{alertname="TenantfairRetryLoop", alertstate="firing"}
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: Runs on {{ $labels.database }} fail again and again, and their task completes none.
           description: manage.py tenantfair_health names the task and its error.
 
+      # In a rolling deployment the new workers complete runs of the task, so the gauge stays low.
+      - alert: TenantfairTaskUnrunnable
+        expr: >-
+          max by (database) (tenantfair_unrunnable_runs) >= 50
+          or max by (database) (max_over_time(tenantfair_unrunnable_runs[2m])) >= 50
+          and on (database) ALERTS{alertname="TenantfairTaskUnrunnable", alertstate="firing"}
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: No worker on {{ $labels.database }} can run a busy task.
+          description: manage.py tenantfair_health names the task and its error. Roll back, or deploy the fix.
+
       - alert: TenantfairWorkersBehind
-        expr: max by (database) (tenantfair_warning{kind=~"workers_behind|stalled"}) > 0
+        expr: max by (database) (max_over_time(tenantfair_warning{kind=~"workers_behind|stalled"}[3m])) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The backlog on {{ $labels.database }} keeps growing, or does not drain.
-          description: manage.py tenantfair_health --show-tenants names the task or tenant that causes it. If it names only a queue, add workers for that.
+          description: manage.py tenantfair_health --show-tenants names the lock, task or tenant that causes it. If it names only a queue, add workers for that.
 
       - alert: TenantfairTenantLate
-        expr: max by (database, queue) (tenantfair_queue_late{level="warning"}) > 0
+        expr: >-
+          max by (database, queue) (tenantfair_queue_late{level="warning"}) > 0
+          or max by (database, queue) (max_over_time(tenantfair_queue_late{level="warning"}[2m])) > 0
+          and on (database, queue) ALERTS{alertname="TenantfairTenantLate", alertstate="firing"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -89,7 +112,7 @@ groups:
           description: It may have flooded itself. manage.py tenantfair_health --show-tenants names it.
 
       - alert: TenantfairLongAtLimit
-        expr: max by (database) (tenantfair_warning{kind="long_at_cap"}) > 0
+        expr: max by (database) (max_over_time(tenantfair_warning{kind="long_at_cap"}[3m])) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -103,6 +126,18 @@ groups:
         annotations:
           summary: Expired leases on {{ $labels.database }} are not being recovered.
           description: manage.py tenantfair_leases lists them.
+
+      # The counter also shows crashes that hit a different worker each time. Its window is shorter
+      # than `for`, so the crashes of one moment fire nothing.
+      - alert: TenantfairWorkersDying
+        expr: >-
+          max(tenantfair_warning{kind="workers_dying"}) > 0
+          or sum(increase(tenantfair_worker_events_total{event="crashed"}[4m])) >= 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Workers keep being killed, or keep crashing.
+          description: Check their logs and their memory limit. The admin lists the dead workers.
 
       - alert: TenantfairRunsPoisoned
         expr: max by (database) (tenantfair_problem{kind="runs_poisoned"}) > 0
@@ -137,7 +172,7 @@ groups:
           description: It finds work by polling. Behind a transaction pooler, set LISTEN_DATABASE.
 
       - alert: TenantfairConnectionsScarce
-        expr: max by (database) (tenantfair_warning{kind="connections_scarce"}) > 0
+        expr: max by (database) (max_over_time(tenantfair_warning{kind="connections_scarce"}[3m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -145,7 +180,7 @@ groups:
           description: manage.py tenantfair_health names the limit. Raise it, run fewer threads or use a pooler.
 
       - alert: TenantfairOldSnapshot
-        expr: max by (database) (tenantfair_warning{kind="old_snapshot"}) > 0
+        expr: max by (database) (max_over_time(tenantfair_warning{kind="old_snapshot"}[3m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -153,7 +188,7 @@ groups:
           description: manage.py tenantfair_health names the session, standby or slot that holds vacuum back.
 
       - alert: TenantfairRunsAbandoned
-        expr: max by (database) (tenantfair_problem{kind="task_not_runnable"}) > 0
+        expr: max by (database) (max_over_time(tenantfair_problem{kind="task_not_runnable"}[3m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -161,7 +196,7 @@ groups:
           description: manage.py tenantfair_health names the task.
 
       - alert: TenantfairTenantFailing
-        expr: max by (database) (tenantfair_warning{kind=~"runs_failing|retry_loop|schedule_not_firing|schedule_failing"}) > 0
+        expr: max by (database) (max_over_time(tenantfair_warning{kind=~"runs_failing|retry_loop|schedule_not_firing|schedule_failing"}[3m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -169,7 +204,7 @@ groups:
           description: manage.py tenantfair_health --show-tenants names the tenant, the task and its error.
 
       - alert: TenantfairRunsSnoozing
-        expr: max by (database) (tenantfair_warning{kind="runs_snoozing"}) > 0
+        expr: max by (database) (max_over_time(tenantfair_warning{kind="runs_snoozing"}[3m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -185,7 +220,10 @@ groups:
           description: manage.py tenantfair_health names the task.
 
       - alert: TenantfairQuotaFull
-        expr: max by (database) (tenantfair_warning{kind="quota_full"}) > 0
+        expr: >-
+          max by (database) (tenantfair_warning{kind="quota_full"}) > 0
+          or max by (database) (max_over_time(tenantfair_warning{kind="quota_full"}[2m])) > 0
+          and on (database) ALERTS{alertname="TenantfairQuotaFull", alertstate="firing"}
         for: 5m
         labels: {severity: warning}
         annotations:

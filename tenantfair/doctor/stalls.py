@@ -9,7 +9,7 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.monitoring import Figures, Thresholds
 from tenantfair.monitoring.findings import stalls
-from tenantfair.runs.explanation import blockers
+from tenantfair.runs.explanation import blockers, server_waits
 from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 
 
@@ -52,6 +52,9 @@ def examples(database: Database, thresholds: Thresholds, shown: int) -> dict[str
 
 
 def _blocker(database: Database, scope_key: str) -> str:
+    # A commit that waits for a standby still has its locks, and must not be ended for them.
+    if any(wait.waits_for == "standby" for wait in server_waits.read_server_waits(database)):
+        return "; commits wait for a synchronous standby"
     if session := blockers.locking_session(database, scope_key):
         return f"; locked by {session}"
     return "; the database is read-only" if blockers.is_read_only(database) else ""

@@ -19,6 +19,7 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition, Run, Schedule, Survey, WorkerStatus
+from tenantfair.models.monitoring import DEAD_KEPT, SILENCE_LIMIT
 from tenantfair.models.runs import lease_has_expired
 from tenantfair.monitoring.backlog import Backlog, read_backlog
 from tenantfair.monitoring.loads import MEASURES, NO_RUNS, STATES, Count, Measure, TenantLoad, Wait, measure
@@ -103,6 +104,17 @@ class Finished(NamedTuple):
     since_start: timedelta | None
 
 
+class WorkerReport(NamedTuple):
+    """What a worker last reported, and how long ago it started and reported."""
+
+    threads: int
+    busy: int
+    is_listening: bool | None
+    is_draining: bool
+    age: timedelta
+    silence: timedelta
+
+
 class _Surveyed(NamedTuple):
     """The leading tenants of the stored survey, its totals unless they are too old, and when it ended."""
 
@@ -138,6 +150,13 @@ class Figures:
     def capacity(self) -> Capacity:
         """The workers that claim runs."""
         return read_capacity(self.using)
+
+    @cached_property
+    def reports(self) -> list[WorkerReport]:
+        """The last reports of the live workers, and of those that have lately ended without a drain."""
+        ages = {"age": Now() - F("started_at"), "silence": Now() - F("seen_at")}
+        rows = WorkerStatus.objects.using(self.using).filter(seen_at__gt=Now() - DEAD_KEPT).annotate(**ages)
+        return [WorkerReport(*row) for row in rows.values_list(*WorkerReport._fields)]
 
     @property
     def has_workers(self) -> bool:
@@ -303,11 +322,7 @@ class Figures:
         count_own_writes(self._database)
         with index_scans_only(self.using):
             [row] = self._database.dicts("count_domain", {"count_limit": LIVE_ROWS})
-        workers = (
-            WorkerStatus.objects.using(self.using)
-            .live()
-            .only("threads", "busy", "is_listening", "is_draining")
-        )
+        workers = [worker for worker in self.reports if worker.silence < SILENCE_LIMIT]
         counts = {name: self._count(name, row) for name in ("tenants", "failed", *STATES)}
         counts["behind_keys"] = self.behind_keys if counts["waiting"] else NO_RUNS
         is_surveyed = any(count.kind == "surveyed" for count in counts.values())

@@ -22,13 +22,14 @@ from tenantfair import databases
 from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES
 from tenantfair.core.task_options import Seconds
 from tenantfair.db.dedicated import reading_within
+from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import ConfigurationError, InvalidOption
 from tenantfair.metrics import CONTENT_TYPE
 from tenantfair.metrics.by_task import REST
 from tenantfair.metrics.exposition import registry_of
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.figures import Figures, read
-from tenantfair.monitoring.findings import KINDS, PROBLEM_KINDS, WARNING_KINDS, find
+from tenantfair.monitoring.findings import KINDS, PROBLEM_KINDS, WARNING_KINDS, failures, find
 from tenantfair.monitoring.queue_waits import targets, watched_queues
 from tenantfair.monitoring.shared_gauges import recent_or_new
 from tenantfair.monitoring.survey import LEADERS
@@ -67,6 +68,10 @@ EXACT: Final = Gauge("tenantfair_gauges_exact", "0 if a count or a wait is an es
 PAUSED: Final = Gauge("tenantfair_domain_paused", "1 while all work on the database is paused.")
 RUNS: Final = Gauge("tenantfair_runs", "Runs by state.", ("state",))
 BEHIND_KEYS: Final = Gauge("tenantfair_runs_behind_keys", "Waiting runs that wait for a serial key.")
+UNRUNNABLE: Final = Gauge(
+    "tenantfair_unrunnable_runs",
+    "Only during task_not_runnable: its runs whose task has completed none since.",
+)
 EXPIRED: Final = Gauge("tenantfair_expired_leases", "Claimed runs whose lease has expired.")
 TENANTS: Final = Gauge("tenantfair_active_tenants", "Tenants with unfinished runs.")
 WORKERS: Final = Gauge("tenantfair_live_workers", "Worker processes that have reported lately.")
@@ -98,6 +103,7 @@ GAUGES: Final = (
     WARNING,
     RUNS,
     BEHIND_KEYS,
+    UNRUNNABLE,
     EXPIRED,
     TENANTS,
     WORKERS,
@@ -167,6 +173,10 @@ def _findings(figures: Figures) -> Iterator[Sample]:
     found = {(WARNING if each.is_warning else PROBLEM, each.kind) for each in findings}
     for gauge, known in ((PROBLEM, PROBLEM_KINDS), (WARNING, WARNING_KINDS)):
         yield from (Sample(gauge, (gauge, kind) in found, (kind,)) for kind in known if kind in kinds)
+    if (PROBLEM, "task_not_runnable") in found:
+        with index_scans_only(figures.using):
+            unrunnable = failures.count_unrunnable(figures)
+        yield Sample(UNRUNNABLE, unrunnable)
     late = {(each.name, each.is_warning) for each in findings if each.kind == "queue_late"}
     for queue in targets():
         for level in ("problem", "warning"):

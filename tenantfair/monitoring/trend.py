@@ -52,7 +52,9 @@ class Trend:
         if not self._recent or self.growth:
             return None
         (peak_at, peak), (end, due) = max(reversed(self._recent), key=lambda count: count[1]), self.counts[-1]
-        if end - peak_at < _SHORTEST_FALL or not due:
+        earlier = [count for at, count in self._recent if peak_at <= at <= end - _SHORTEST_FALL]
+        # A backlog can be below its peak, and yet stand still or grow again.
+        if not 0 < due < min(earlier, default=0):
             return None
         return timedelta(seconds=due * (end - peak_at) / (peak - due))
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.docs.test_examples import beside
 from tests.install.projects.project import project_of
+from tests.support.db.rows import connect
 from tests.support.docs_pages import DOCS, blocks, section
 
 pytestmark = pytest.mark.slow
@@ -197,3 +198,18 @@ def test_neither_the_retry_limit_nor_the_attempts_number_shows_a_start_that_was_
     interrupt_and_restart(project, "count_attempts.using(tenant='counting').enqueue()", 75)
 
     assert (project.folder / "counted").read_text() == "1\n1\n"
+
+
+@pytest.mark.django_db
+def test_the_variable_gives_only_its_own_process_an_idle_timeout(monkeypatch):
+    (block,) = (each for each in blocks(DOCS / "running/postgresql.md") if "PGOPTIONS" in each.text)
+    name, _, value = block.text.strip().partition("=")
+
+    with connect() as worker:
+        monkeypatch.setenv(name, value.strip('"'))
+        with connect() as web:
+            shown = [
+                each.execute("SHOW idle_in_transaction_session_timeout").fetchone() for each in (worker, web)
+            ]
+
+    assert shown == [("0",), ("1min",)]

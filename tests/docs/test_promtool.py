@@ -10,6 +10,7 @@ from tenantfair.metrics import by_task
 from tenantfair.metrics.exposition import WorkerCollector, registry_of
 from tenantfair.monitoring.findings import PROBLEM_KINDS, WARNING_KINDS
 from tenantfair.monitoring.prometheus import DomainCollector
+from tests.support.docs_pages import DOCS, blocks
 from tests.support.factories import policy_in_force
 from tests.support.monitoring.alerting import RULES, RULES_FILE, TARGETS, promtool
 
@@ -29,6 +30,8 @@ HEALTHY = {
     'claim_calls_total{result="error"}': "3+0",
     "fences_lost_total": "20+0",
     "lost_wakeups_total": "1+0",
+    "unrunnable_runs": "5+0",
+    'worker_events_total{event="crashed"}': "4+0",
 }
 
 
@@ -56,6 +59,8 @@ INCIDENTS = {
     "TenantfairOldSnapshot": found("old_snapshot"),
     "TenantfairRunsFailing": found("runs_failing"),
     "TenantfairRetryLoop": found("retry_loop"),
+    "TenantfairTaskUnrunnable": {"unrunnable_runs": "0+60"},
+    "TenantfairWorkersDying": found("workers_dying"),
     "TenantfairRunsAbandoned": found("task_not_runnable"),
     "TenantfairTenantFailing": {'warning{kind="runs_failing"}': "1+0"},
     "TenantfairRunsSnoozing": found("runs_snoozing"),
@@ -109,6 +114,66 @@ def test_a_stall_fires_its_alert_with_a_scrape_every_two_minutes(tmp_path):
     (tmp_path / "cases.yml").write_text(yaml.safe_dump(tests))
 
     promtool("test", "rules", tmp_path / "cases.yml")
+
+
+def firing(changes, alert, minutes):
+    """Return a test in which `alert` fires in exactly these of the first 60 minutes. `changes` are whole."""
+    test = case({selector: f"{values} 0+0" for selector, values in changes.items()}, [])
+    query = f'count(ALERTS{{alertname="{alert}", alertstate="firing"}})'
+    samples = [[{"labels": "{}", "value": 1}] * (minute in minutes) for minute in range(60)]
+    return test | {
+        "promql_expr_test": [
+            {"expr": query, "eval_time": f"{minute}m", "exp_samples": each}
+            for minute, each in enumerate(samples)
+        ]
+    }
+
+
+def passes(cases, tmp_path):
+    (tmp_path / "cases.yml").write_text(yaml.safe_dump({"rule_files": [str(RULES_FILE)], "tests": cases}))
+    promtool("test", "rules", tmp_path / "cases.yml")
+
+
+def test_one_good_reading_ends_no_alert_about_a_trend_or_a_sample(tmp_path):
+    cases = []
+    for name, delay in {
+        **dict.fromkeys(("QueueLate", "TenantLate", "RetryLoop", "TaskUnrunnable", "QuotaFull"), 5),
+        **dict.fromkeys(("ConnectionsScarce", "OldSnapshot", "RunsAbandoned", "TenantFailing"), 15),
+        **{"WorkersBehind": 10, "RunsSnoozing": 15, "LongAtLimit": 30},
+    }.items():
+        bad = 60 if name == "TaskUnrunnable" else 1
+        changes = dict.fromkeys(INCIDENTS[f"Tenantfair{name}"], f"{bad}+0x39 0 {bad}+0x20")
+        cases.append(firing(changes, f"Tenantfair{name}", range(delay, 60)))
+
+    passes(cases, tmp_path)
+
+
+def test_a_late_queue_and_a_rolling_deployment_page_only_after_five_minutes_in_a_row(tmp_path):
+    late, unrunnable = 'queue_late{queue="mail",level="problem"}', "unrunnable_runs"
+    passes(
+        [
+            firing({late: "1+0x4 0 1+0x4"}, "TenantfairQueueLate", []),
+            # The first new worker is up after four minutes, and old ones go on giving runs back.
+            firing({unrunnable: "0+90x4" + " 3 60 8" * 15}, "TenantfairTaskUnrunnable", []),
+        ],
+        tmp_path,
+    )
+
+
+def test_workers_that_keep_crashing_fire_an_alert_and_those_of_one_moment_do_not(tmp_path):
+    crashed = 'worker_events_total{event="crashed"}'
+    at_once = firing({crashed: "0+0x9 20+0x60"}, "TenantfairWorkersDying", [])
+
+    passes([case({crashed: "0+1"}, ["TenantfairWorkersDying"]), at_once], tmp_path)
+
+
+def test_the_example_of_a_scrape_is_valid(tmp_path):
+    (example,) = (each for each in blocks(DOCS / "on-call/monitoring.md") if "scrape_configs" in each.text)
+    (tmp_path / "prometheus.yml").write_text(example.text)
+    (tmp_path / "metrics-token").write_text("token")
+    shutil.copy(RULES_FILE, tmp_path)
+
+    promtool("check", "config", tmp_path / "prometheus.yml")
 
 
 def test_the_dashboards_queries_are_valid(tmp_path):

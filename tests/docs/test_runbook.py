@@ -287,6 +287,10 @@ def test_runs_keep_retrying(steps):
 
     assert f"retry_loop: Runs that fail again and again: 10. Most often {SEND}." in steps.run(exit_code=1)
     steps.run()
+    assert states() == ["queued"] * 10 + ["scheduled"]
+    # They fail again.
+    Run.objects.filter(wake_at__lte=ago(0)).update(failures=1, wake_at=ago(-600))
+    steps.run()
 
     assert states() == ["cancelled"] * 10 + ["scheduled"]
     assert manage("tenantfair_health")[0] == 0

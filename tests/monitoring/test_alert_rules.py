@@ -20,6 +20,7 @@ def test_every_metric_label_and_label_value_exists(settings, monkeypatch):
     monkeypatch.setattr(by_task, "_rows", {("shop.send", "default"): {}})
     policy_in_force()
     run_in("queued")
+    run_in("scheduled", claim_abandons=1)
     served = defaultdict(lambda: defaultdict(set))
     collector = DomainCollector(top_tenants=1, queues=["default"])
     for family in registry_of(WorkerCollector(), collector).collect():

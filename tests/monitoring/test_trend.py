@@ -27,6 +27,9 @@ def trend(numbers, age=0):
         pytest.param([*range(6), *range(5000, 5005)], 0, False, None, id="one jump"),
         pytest.param([0] * 8 + [5000, 4900, 4800], 0, False, 48, id="a new import"),
         pytest.param(range(5000, 3900, -100), 0, True, 40, id="an older import"),
+        pytest.param([900, 400, 0, 0, 0, 0, 40, 80, 120], 0, False, None, id="growing after an import"),
+        pytest.param([900, 600, 300, 310, 320, 330], 0, False, None, id="growing below the peak"),
+        pytest.param([900, 600, 300, 300, 300, 300], 0, False, None, id="standing below the peak"),
         pytest.param([500] * 11, 0, False, None, id="standing"),
     ],
 )
@@ -58,7 +61,8 @@ def test_the_history_covers_a_day_and_stays_small():
 def test_the_dashboard_shows_arrivals_and_the_time_to_drain(admin_client, settings, use_tz):
     settings.USE_TZ, settings.TIME_ZONE = use_tz, "Asia/Tokyo"
     policy_in_force()
-    add_runs("acme", 24)
+    worker = worker_status(busy=4, seen_at=ago(-3600))
+    add_runs("acme", 24, wake_at=ago(0))
     were_due(range(44, 24, -2))
     take_a_pass()
     activity.record(activity.Tally(starts=30), age=timedelta(minutes=5))
@@ -67,6 +71,8 @@ def test_the_dashboard_shows_arrivals_and_the_time_to_drain(admin_client, settin
 
     assert "Due 24 drains in about 12 min" in page_of(response).text
     assert ("28", "30") in [row[1:3] for row in response.context["activity"]["rows"]]
+    worker.delete()
+    assert "drains in" not in page_of(admin_client.get(DASHBOARD_URL)).text
 
 
 @pytest.mark.django_db

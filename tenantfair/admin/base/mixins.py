@@ -51,6 +51,7 @@ from tenantfair.models import Batch, Partition, PeriodicTask, Run
 from tenantfair.monitoring import pacing
 from tenantfair.policy.similar import similar_tenants
 from tenantfair.runs import Explanation
+from tenantfair.runs.explanation import without_server_wait
 
 M = TypeVar("M", bound=Model)
 
@@ -367,7 +368,7 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
         # These slots and tokens are used by several tenants, of which some may be hidden.
         explanation = replace(explanation, running=None, idle_slots=None, cap=None, next_token_at=None)
     return replace(
-        explanation,
+        without_server_wait(explanation),
         held_by=None,
         has_long_runs=False,
         held_by_cancelled=False,

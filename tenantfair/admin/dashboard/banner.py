@@ -27,7 +27,7 @@ from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Batch, Lease, Partition, PeriodicTask, Policy, Queue, Run, Task, WorkerStatus
 from tenantfair.monitoring import Figures, Problem, Wait, findings, pacing
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind
-from tenantfair.runs.explanation import Explanation, behind_sentence
+from tenantfair.runs.explanation import Explanation, behind_sentence, server_waits
 from tenantfair.tenants import TENANTLESS_SCOPE
 
 
@@ -48,7 +48,7 @@ class Alert(NamedTuple):
 
 def alerts(figures: Figures, links: Links) -> list[Alert]:
     """Return an alert for each problem and then for each warning."""
-    everything = findings.find(figures)
+    everything = _one_for_each_cause(findings.find(figures))
     found = {each.kind: each for each in everything}
     # Two findings of one incident share a line.
     if "no_worker" in found:
@@ -59,7 +59,13 @@ def alerts(figures: Figures, links: Links) -> list[Alert]:
         )
     # Only late queues have several findings of one kind.
     shown = (each if each.kind == "queue_late" else found.get(each.kind) for each in everything)
-    return [_WORDS[each.kind](each, links) for each in shown if each]
+    return [(_server_wait if each.waits_for else _WORDS[each.kind])(each, links) for each in shown if each]
+
+
+def _one_for_each_cause(found: list[Problem]) -> list[Problem]:
+    """Keep only the gravest of the findings that one lock or the standby causes."""
+    gravest = {each.lock_holder: each for each in reversed(found) if each.waits_for}
+    return [each for each in found if not each.waits_for or each is gravest[each.lock_holder]]
 
 
 def _alert(problem: Problem, headline: str, detail: str, remedy: str, url: str, cause: str = "") -> Alert:
@@ -99,6 +105,16 @@ def _growth(problem: Problem) -> str:
 
 def _of_workers(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
     return _alert(problem, headline, detail, _("Show workers"), links.page(WorkerStatus))
+
+
+def _server_wait(problem: Problem, links: Links) -> Alert:
+    waits_for = problem.waits_for or "lock"
+    headline = server_waits.sentence(waits_for, problem.waiting_sessions)
+    waited = _("A run has waited for %s.") % _span(problem) if problem.wait else ""
+    # An application's name can be a worker's id.
+    is_named = problem.lock_holder and links.access.may_view(WorkerStatus)
+    cause = _("Held by: %s") % problem.lock_holder if is_named else ""
+    return _alert(problem, headline, f"{waited} {server_waits.advice(waits_for)}".lstrip(), "", "", cause)
 
 
 def _no_worker(problem: Problem, links: Links) -> Alert:
@@ -190,14 +206,17 @@ def _of_threads(problem: Problem, links: Links, headline: str, detail: str, advi
     """Return an alert about a wait. Long runs would fill new workers too, so they get other advice."""
     if not problem.has_long_runs:
         return _of_workers(problem, links, headline, f"{detail} {advice}".rstrip())
+    # A worker with threads to lend logs nothing.
+    is_logged = problem.wait and problem.wait.cause == "workers_full"
+    logs = " " + _("To see where they are, search the workers' logs for “standstill”.") if is_logged else ""
     if name := _tenant(problem.held_by, links):
         text = _(
             "Long runs of the tenant %s hold the threads. If they hang, pause it and restart the workers."
         )
         url, cause = links.tenant_page(problem.held_by or ""), _cause(problem, links)
-        return _alert(problem, headline, f"{detail} {text % name}", _("Open the tenant"), url, cause)
+        return _alert(problem, headline, f"{detail} {text % name}{logs}", _("Open the tenant"), url, cause)
     advice = _("Long runs hold the threads. If they hang, pause their task and restart the workers.")
-    return _of_task(problem, links, headline, f"{detail} {advice}")
+    return _of_task(problem, links, headline, f"{detail} {advice}{logs}")
 
 
 def _of_task(problem: Problem, links: Links, headline: str, detail: str) -> Alert:
@@ -215,6 +234,11 @@ def _listener_down(problem: Problem, links: Links) -> Alert:
 def _workers_retiring(problem: Problem, links: Links) -> Alert:
     detail = _("Workers that only wait for their last runs: %d.") % problem.value
     return _of_workers(problem, links, _("A worker is being stopped or replaced."), detail)
+
+
+def _workers_dying(problem: Problem, links: Links) -> Alert:
+    detail = _("%s were killed or crashed in the last hour. Check their logs and their memory limit.")
+    return _of_workers(problem, links, _("Workers keep dying."), detail % _count(problem))
 
 
 def _connections_scarce(problem: Problem, links: Links) -> Alert:
@@ -513,6 +537,7 @@ _WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
     "old_snapshot": _old_snapshot,
     "listener_down": _listener_down,
     "workers_retiring": _workers_retiring,
+    "workers_dying": _workers_dying,
     "schedule_skipping": _schedule_skipping,
     "schedule_unknown": _schedule_unknown,
     "schedules_unchecked": _schedules_unchecked,

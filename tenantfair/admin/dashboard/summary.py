@@ -45,8 +45,10 @@ def alerts_and_tiles(figures: Figures, links: Links) -> Parts:
     alerts = banner.alerts(figures, links)
     if links.access.is_limited:
         return {"alerts": alerts, "tiles": _tenant_tiles(figures, links)}
-    # Runs that snooze or retry leave the backlog only to come back.
-    may_drain = not any(alert.kind in {"runs_snoozing", "retry_loop"} for alert in alerts)
+    # Runs that snooze or retry leave the backlog only to come back, and without starts none leaves it.
+    may_drain = not any(
+        alert.kind in {"runs_snoozing", "retry_loop", "no_worker", "stalled"} for alert in alerts
+    )
     return {"alerts": alerts, "tiles": _domain_tiles(figures, links, may_drain=may_drain)}
 
 

@@ -410,7 +410,7 @@ class QueueFilter(_TextFilter):
 class WorkerFilter(_TextFilter):
     """The runs that one worker runs now."""
 
-    title = gettext_lazy("worker")
+    title = gettext_lazy("worker (running runs only)")
     parameter_name = WORKER
     attribute = "claimed_by"
     placeholder = gettext_lazy("The name of the worker")

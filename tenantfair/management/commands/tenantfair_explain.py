@@ -40,6 +40,7 @@ _ROWS = (
     "queue",
     "held_by",
     "locked_by",
+    "lock_holder",
     "in_front",
     "behind",
     "due_at",

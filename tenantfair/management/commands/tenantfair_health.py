@@ -174,7 +174,8 @@ def _tenant_of(problem: Problem) -> str | None:
 
 
 def _line(problem: Problem, show_tenants: bool) -> str:
-    tenant = _tenant_of(problem) if show_tenants else None
+    # A lock or a standby holds every tenant up alike.
+    tenant = _tenant_of(problem) if show_tenants and not problem.waits_for else None
     suffix = "" if tenant is None else f" Tenant: {scope_label(tenant)}"
     if show_tenants and problem.held_by is not None:
         suffix += f". Threads held by: {scope_label(problem.held_by)}"

@@ -19,6 +19,7 @@ from tenantfair.monitoring.findings import (
     lateness,
     pauses,
     schedules,
+    server_waits,
     slow,
     snapshots,
     stalls,
@@ -45,6 +46,7 @@ _RULES: Final[Mapping[Callable[[Figures, Thresholds], Iterator[Problem]], set[Ki
     workers.counts: {"expired_leases", "backlog"},
     workers.listeners: {"listener_down"},
     workers.retiring: {"workers_retiring"},
+    workers.dying: {"workers_dying"},
     connections.scarce: {"connections_scarce"},
     snapshots.old: {"old_snapshot"},
     failures.rising: {"too_many_failures", "failures_rising"},
@@ -107,7 +109,8 @@ def find(
         for each in wanted
         if not (each.kind == "workers_behind" and each.wait and each.wait.queue in stalled)
     ]
-    return sorted(wanted, key=lambda each: (each.is_warning, KINDS.index(each.kind)))
+    wanted.sort(key=lambda each: (each.is_warning, KINDS.index(each.kind)))
+    return server_waits.explained(wanted, figures)
 
 
 def _chosen(kinds: Collection[str] | None, among: tuple[Kind, ...]) -> list[Kind]:

@@ -284,12 +284,8 @@ def poisoned(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find unfinished runs that workers give back, or several that keep failing."""
-    columns = ("pk", "task_path", "scope_key", "claim_abandons", "claim_attempts", "claimed_by")
-    history = {"in_a_row": F("failures") - PAST_FAILURES, "since": Coalesce("started_at", "enqueued_at")}
-    rows, is_cut = read_repeating(figures.runs.values(*columns, **history))
-    # A worker that holds such a run has its task.
-    given_back = [row for row in rows if row["claim_abandons"] and row["claimed_by"] is None]
-    if given_back := _without_new_schemas(given_back, figures):
+    rows, is_cut = _read_repeating(figures)
+    if given_back := _given_back(rows, figures):
         text = f"Runs whose task no worker could import or call: {_counted(given_back, is_cut)}."
         yield of_runs("task_not_runnable", given_back, text, figures, is_cut=is_cut)
     # A checkpoint resets the count of starts, and shows that the running attempt gets further.
@@ -309,6 +305,28 @@ def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         if not is_strict and len(_without_completions(figures, of_others)) < _FEWEST_FAILURES:
             found = _contained(found, looping)
         yield found
+
+
+def count_unrunnable(figures: Figures) -> int:
+    """Count the runs that workers give back, and whose task has completed no run since.
+
+    In a rolling deployment, the new workers complete some, or have been running one for a while.
+    """
+    started = {run.task_path for run in figures.running if run.age > _RECENT / 2 and not run.has_expired}
+    rows = [row for row in _read_repeating(figures)[0] if row["task_path"] not in started]
+    return len(_without_completions(figures, _given_back(rows, figures)))
+
+
+def _read_repeating(figures: Figures) -> tuple[list[Row], bool]:
+    columns = ("pk", "task_path", "scope_key", "claim_abandons", "claim_attempts", "claimed_by")
+    history = {"in_a_row": F("failures") - PAST_FAILURES, "since": Coalesce("started_at", "enqueued_at")}
+    return read_repeating(figures.runs.values(*columns, **history))
+
+
+def _given_back(rows: list[Row], figures: Figures) -> list[Row]:
+    # A worker that holds such a run has its task.
+    given_back = [row for row in rows if row["claim_abandons"] and row["claimed_by"] is None]
+    return _without_new_schemas(given_back, figures)
 
 
 def _without_new_schemas(rows: list[Row], figures: Figures) -> list[Row]:

@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from typing import Final, Literal, get_args
 
 from tenantfair.core import values
+from tenantfair.core.reasons import WaitsFor
 from tenantfair.exceptions import InvalidOption, InvalidRun
 from tenantfair.monitoring.loads import Wait
 from tenantfair.monitoring.origins import Origin
@@ -47,6 +48,7 @@ WarningKind = Literal[
     "old_batch",
     "listener_down",
     "workers_retiring",
+    "workers_dying",
     "schedule_skipping",
     "schedule_unknown",
     "schedules_unchecked",
@@ -197,6 +199,10 @@ class Problem:
     is_read_only: bool = False
     # The session whose open transaction locks the tenant of `wait`.
     locked_by: str = ""
+    # What the server makes the work wait for, how many sessions wait, and the one that holds the lock.
+    waits_for: WaitsFor | None = None
+    waiting_sessions: int = 0
+    lock_holder: str = ""
 
     @property
     def is_warning(self) -> bool:

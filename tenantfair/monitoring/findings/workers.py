@@ -4,11 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import timedelta
+from typing import Final
 
+from tenantfair.models.monitoring import REPORT_INTERVAL, SILENCE_LIMIT
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.culprits import majority, with_blocker, with_queue
 from tenantfair.monitoring.findings.records import Problem, Thresholds
 from tenantfair.monitoring.loads import Count
+
+# Workers keep dying if so many have died one after another, and the last of them so recently.
+_DEATHS_IN_A_ROW: Final = 3
+_LAST_DEATH: Final = timedelta(minutes=15)
 
 
 def missing(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
@@ -63,3 +70,21 @@ def retiring(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Find workers that are being stopped or replaced, and still have runs."""
     if figures.among is None and (count := figures.totals.retiring_workers):
         yield Problem("workers_retiring", count, 0, f"Workers that only wait for their last runs: {count}.")
+
+
+def dying(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
+    """Find workers that die, and whose successors die too. A deployment ends only workers that overlap."""
+    if figures.among is not None:
+        return
+    dead = [each for each in figures.reports if each.silence >= SILENCE_LIMIT and not each.is_draining]
+    in_a_row, since_death = 0, timedelta.max
+    for worker in sorted(dead, key=lambda worker: worker.silence, reverse=True):
+        # A worker lives on for a while after its last report, so deaths that close may be of one moment.
+        if worker.age < since_death and worker.silence < since_death - 2 * REPORT_INTERVAL:
+            in_a_row, since_death = in_a_row + 1, worker.silence
+    if in_a_row >= _DEATHS_IN_A_ROW and since_death < _LAST_DEATH:
+        message = (
+            f"Workers keep dying: {len(dead)} were killed or crashed in the last hour."
+            " Check their logs and their memory limit."
+        )
+        yield Problem("workers_dying", len(dead), _DEATHS_IN_A_ROW, message)

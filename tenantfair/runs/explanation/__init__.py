@@ -16,8 +16,17 @@ from django.utils.translation import ngettext
 
 from tenantfair.conf import get_settings
 from tenantfair.core.display import printable, quoted
-from tenantfair.core.reasons import BATCH_ENDS, LOCK_ADVICE, READ_ONLY_ADVICE, RESERVE_ADVICE, WORDING, Reason
+from tenantfair.core.reasons import (
+    BATCH_ENDS,
+    LOCK_ADVICE,
+    READ_ONLY_ADVICE,
+    RESERVE_ADVICE,
+    WORDING,
+    Reason,
+    WaitsFor,
+)
 from tenantfair.runs.attempts.isolating import IsolationReason
+from tenantfair.runs.explanation import server_waits
 from tenantfair.runs.outcomes import SCHEMA_ERROR_CLASS
 from tenantfair.runs.successors.serial_keys import BEHIND_LIMIT
 
@@ -108,6 +117,11 @@ class Explanation:
     own_runs_in_way: int | None = None
     # Whether the runs under a rate also fill most of the threads that the tenant may have.
     lacks_threads: bool = False
+    # What the server makes the work wait for, and how many sessions wait.
+    waits_for: WaitsFor | None = None
+    waiting_sessions: int | None = None
+    # The session that holds that lock. No sentence names it.
+    lock_holder: str | None = None
 
     @property
     def sentence(self) -> str:
@@ -117,6 +131,8 @@ class Explanation:
     @property
     def advice(self) -> str:
         """What would help, in the active language; empty if nothing needs to be done."""
+        if self.waits_for:
+            return self.advice_for_reason
         parts = [self.advice_for_reason]
         if self.workers == 0 and self.reason != "no_worker" and not self.is_read_only:
             parts.append(_("Also start a worker: none serves the queue %s.") % _queue(self))
@@ -177,7 +193,7 @@ class Explanation:
     @property
     def missing_worker(self) -> str:
         """The sentence and the advice about a missing worker, if a cap or rate hides it from `reason`."""
-        if self.workers != 0 or self.is_read_only or self.reason in {"no_worker", "paused"}:
+        if self.workers != 0 or self.is_read_only or self.waits_for or self.reason in {"no_worker", "paused"}:
             return ""
         advice = WORDING["no_worker"].advice[None] % _queue(self)
         return " ".join([_("No worker serves the queue %s.") % _queue(self), advice])
@@ -185,6 +201,11 @@ class Explanation:
     def __str__(self) -> str:
         advice = self.advice_for_reason if self.missing_worker else self.advice
         return f"{self.missing_worker} {self.sentence} {advice}".strip()
+
+
+def without_server_wait(why: Explanation) -> Explanation:
+    """Return `why` without what it says about the server's sessions, which is not for a customer."""
+    return replace(why, waits_for=None, waiting_sessions=None, lock_holder=None)
 
 
 def _usual_advice(why: Explanation) -> str:
@@ -199,6 +220,8 @@ def _advice_for_obstacle(why: Explanation) -> str:
     """Return the advice about an obstacle that more workers would not remove; "" without one."""
     if why.is_read_only:
         return str(READ_ONLY_ADVICE)
+    if why.waits_for:
+        return server_waits.advice(why.waits_for)
     if why.locked_by is not None:
         return str(LOCK_ADVICE)
     if why.held_by_cancelled:
@@ -226,6 +249,8 @@ def _sentences(why: Explanation) -> Iterator[str]:
         yield _("The run's lease expired at %s.") % _time(why.due_at)
     if why.is_read_only:
         yield _("The database is read-only.")
+    elif why.waits_for:
+        yield server_waits.sentence(why.waits_for, why.waiting_sessions or 0)
     elif why.locked_by is not None:
         yield _("An open transaction locks the tenant.")
     else:

@@ -27,7 +27,7 @@ from tenantfair.policy import get_default
 from tenantfair.policy.boot import synchronize_for_test
 from tenantfair.runs.attempts import isolating
 from tenantfair.runs.batches import reading as batches
-from tenantfair.runs.explanation import Explanation, blockers
+from tenantfair.runs.explanation import Explanation, blockers, server_waits, without_server_wait
 from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 from tenantfair.runs.explanation.key_backlogs import KeyBacklog, read_key_backlogs
 from tenantfair.runs.outcomes import UNSET
@@ -69,8 +69,10 @@ def explain(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None =
         return _explain_batch(wanted, databases.get(alias))
 
     found = databases.search(explain_on, using)
-    return (
-        replace(found, held_by=None, reserve_workers=(), locked_by=found.locked_by and "") if owned else found
+    if not owned:
+        return found
+    return replace(
+        without_server_wait(found), held_by=None, reserve_workers=(), locked_by=found.locked_by and ""
     )
 
 
@@ -117,7 +119,7 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     if moving_to is not None:
         raise databases.InTransit(run_id, explanation)
     explanation = _with_obstacle(_with_isolation(now, explanation, database), capacity, database)
-    explanation = _with_last_error(explanation, database)
+    explanation = _with_last_error(_with_server_wait(explanation, capacity, database), database)
     return _with_bound(now, _with_waits([explanation], database)[0], capacity, database)
 
 
@@ -126,7 +128,8 @@ def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) 
     capacity = read_capacity(database.alias)
     (explanation,) = _of_tenants(now, [scope_key], capacity, database).values()
     explanation = _with_obstacle(_with_isolation(now, explanation, database), capacity, database)
-    return _with_bound(now, _with_last_error(explanation, database), capacity, database)
+    explanation = _with_last_error(_with_server_wait(explanation, capacity, database), database)
+    return _with_bound(now, explanation, capacity, database)
 
 
 def _explain_batch(batch_id: UUID, database: Database) -> Explanation:
@@ -268,6 +271,21 @@ def _with_obstacle(why: Explanation, capacity: Capacity, database: Database) -> 
         if holders and holders[0][0] != (why.tenant_id or TENANTLESS_SCOPE):
             return replace(why, held_by=holders[0][0])
     return why
+
+
+def _with_server_wait(why: Explanation, capacity: Capacity, database: Database) -> Explanation:
+    """Add the lock or the standby that holds up the workers or the runs in front."""
+    if why.reason in {*NOT_DUE, "paused", "rate_limited"} or why.is_read_only:
+        return why
+    cause: str = why.reason
+    if cause == "behind_own_runs":
+        cause = capacity.cause(why.queue, why.tenant_id or TENANTLESS_SCOPE)
+    waits = server_waits.read_server_waits(database)
+    if not (wait := server_waits.in_the_way(waits, capacity, why.queue, cause)):
+        return why
+    return replace(
+        why, waits_for=wait.waits_for, waiting_sessions=wait.sessions, lock_holder=wait.holder or None
+    )
 
 
 def _is_held_by_cancelled(why: Explanation, capacity: Capacity, database: Database) -> bool:

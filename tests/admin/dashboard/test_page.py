@@ -479,7 +479,8 @@ def test_a_start_while_the_page_is_read_is_in_none_of_its_figures(staff: Client,
 
 @pytest.mark.parametrize("snoozing", [0, 5])
 def test_a_backlog_that_only_snoozes_is_not_said_to_drain(admin_client, snoozing):
-    add_runs("acme", 3)
+    worker_status(busy=4, seen_at=ago(seconds=-3600))
+    add_runs("acme", 3, wake_at=ago(seconds=0))
     add_runs("acme", snoozing, "scheduled", started_at=ago(seconds=3600), last_attempted_at=ago(seconds=1))
     were_due([30, 20, 10])
 

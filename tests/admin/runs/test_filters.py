@@ -150,6 +150,7 @@ def test_running_runs_name_their_worker_and_the_longest_comes_first(reader):
     assert rows(response) == [long, short]
     assert "running on web-2, started 3 h ago" in page_of(response).text
     assert rows(show(reader, worker="web-1")) == [short]
+    assert "By worker (running runs only)" in page_of(response).text
     assert "1 h so far" in page_of(reader.get(run_url(short.pk))).text
 
 

@@ -502,3 +502,22 @@ def test_no_task_is_named_if_many_fail():
         fail([0], None, task_path=task)
 
     assert found()["runs_failing"].task_path == ""
+
+
+@pytest.mark.parametrize(
+    ("state", "column", "seconds", "unrunnable"),
+    [
+        pytest.param("completed", "finished_at", 900, 3, id="it completed before the deployment"),
+        pytest.param("completed", "finished_at", 5, 0, id="a new worker completes it"),
+        pytest.param("claimed", "last_attempted_at", 200, 0, id="a new worker runs it"),
+        pytest.param("claimed", "last_attempted_at", 0, 3, id="a worker is about to give it back"),
+    ],
+)
+def test_given_back_runs_are_unrunnable_only_while_no_worker_runs_their_task(
+    state, column, seconds, unrunnable
+):
+    add_runs("acme", 3, "scheduled", claim_abandons=1, enqueued_at=ago(600))
+    lease = {"claimed_at": ago(-600)} if state == "claimed" else {}
+    add_runs("globex", 1, state, **lease, **{column: ago(seconds)})
+
+    assert failures.count_unrunnable(monitoring.read()) == unrunnable

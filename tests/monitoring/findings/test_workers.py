@@ -9,7 +9,7 @@ from tenantfair import doctor, monitoring, policy
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.monitoring import Thresholds, activity
-from tests.support.factories import claim
+from tests.support.factories import claim, worker_status
 from tests.support.monitoring.figures import add_runs, ago
 from tests.support.monitoring.worker_rows import report_worker
 
@@ -43,6 +43,27 @@ def test_with_every_worker_dead_due_work_is_stalled_and_leases_expire():
     assert "acme" not in stalled.message
     assert (expired.kind, expired.value, expired.threshold) == ("expired_leases", 2, 0)
     assert kinds(min_workers=0, max_stall=60 * MINUTE, max_expired_leases=2) == []
+
+
+@pytest.mark.parametrize(
+    ("lives", "columns", "dead"),
+    [
+        pytest.param([(300, 200), (195, 100), (95, 40), (9000, 150)], {}, 4, id="each successor dies"),
+        pytest.param([(300, 200), (195, 100)], {}, None, id="twice"),
+        pytest.param([(9000, 40 + 20 * n) for n in range(40)], {}, None, id="one rolling deployment"),
+        pytest.param([(65, 65), (63, 63), (61, 61)], {}, None, id="all killed just after their starts"),
+        pytest.param([(300, 200), (195, 100), (95, 40)], {"is_draining": True}, None, id="cut drains"),
+        pytest.param([(1300, 1200), (1195, 1100), (1095, 1000)], {}, None, id="over"),
+        pytest.param([(300, 200), (195, 100), (95, -600)], {}, None, id="the third is alive"),
+    ],
+)
+def test_workers_that_die_one_after_another_are_a_warning(lives, columns, dead):
+    report_worker()
+    for started, seen in lives:
+        worker_status(started_at=ago(started), seen_at=ago(seen), **columns)
+
+    assert [each.value for each in monitoring.warnings(kinds=["workers_dying"])] == ([dead] if dead else [])
+    assert kinds() == []
 
 
 def test_a_live_worker_that_starts_nothing_is_a_stall():

@@ -9,13 +9,14 @@ from django.db.models import F
 from tenantfair import policy, runs
 from tenantfair.db import Database
 from tenantfair.exceptions import BacklogFull
-from tenantfair.models import AuditEntry, Batch, Run
+from tenantfair.models import AuditEntry, Batch, Run, WorkerStatus
 from tests.contrib.celery import project
 from tests.monitoring.situations import tasks
 from tests.monitoring.situations.site import STALL, STANDSTILL
-from tests.monitoring.situations.table import OTHERS, TASK, customers
+from tests.monitoring.situations.table import NEW, OTHERS, TASK, customers
 from tests.support.db.rows import connect
-from tests.support.monitoring.figures import ago
+from tests.support.monitoring.blockers import held_lock
+from tests.support.monitoring.figures import add_runs, ago
 
 # Longer than any test.
 ENDLESS = 600
@@ -36,7 +37,7 @@ def age_finished_runs(**age):
 
 def lock(site, statement):
     """Hold a lock in another session for the rest of the test."""
-    session = site.enter_context(connect())
+    session = site.enter_context(connect(application_name="migrate"))
     site.enter_context(session.transaction(force_rollback=True))
     session.execute(statement)
 
@@ -46,6 +47,22 @@ def lock_a_table(site, tenants):
     complete(site, tenants, 4, then="query")
     lock(site, "LOCK TABLE auth_group")
     site.enqueue(tenants, 20, then="query")
+
+
+def kill(*workers):
+    """Kill the workers, and let them have been silent for a minute."""
+    for worker in workers:
+        worker.end()
+    WorkerStatus.objects.update(
+        **{name: F(name) - timedelta(minutes=1) for name in ("started_at", "seen_at")}
+    )
+
+
+def give_back_new_runs(site):
+    old = site.start_worker()
+    add_runs(OTHERS, 12, task_path=NEW)
+    site.watch_runs(60, claim_abandons__gt=0)
+    return old
 
 
 def drain_an_import(site):
@@ -87,6 +104,11 @@ def a_table_is_locked_under_eight_tenants(site):
     lock_a_table(site, customers(8))
 
 
+def a_mail_server_hangs(site):
+    site.start_worker()
+    site.enqueue(OTHERS, 20, seconds=ENDLESS)
+
+
 def a_vendor_only_answers_429(site):
     site.start_worker()
     complete(site, OTHERS, 1, options=LLM)
@@ -100,6 +122,12 @@ def the_worker_is_killed_again_and_again(site):
         worker = site.start_worker()
         site.watch_runs(len(OTHERS), claim_attempts=starts)
         worker.end()
+
+
+def each_new_worker_is_killed(site):
+    for _ in range(3):
+        kill(site.start_worker())
+    site.start_worker()
 
 
 def pauses_are_forgotten(site):
@@ -156,6 +184,10 @@ def a_celery_task_fails_in_a_loop(site):
 def a_celery_task_is_not_registered(site):
     site.start_worker()
     project.app.send_task("shop.gone")
+
+
+def a_busy_task_cannot_be_imported(site):
+    give_back_new_runs(site)
 
 
 def the_tenants_function_raises(site):
@@ -233,6 +265,21 @@ def a_rolling_deployment(site):
     old.signal(signal.SIGTERM)
     site.enqueue(OTHERS, 4)
     site.watch_runs(20, status="completed")
+
+
+def a_deployment_kills_all_workers(site):
+    kill(site.start_worker(), site.start_worker())
+    site.start_worker()
+
+
+def a_rolling_deployment_adds_a_busy_task(site):
+    old = give_back_new_runs(site)
+    old.signal(signal.SIGTERM)
+    assert old.exit_code() == 0
+    Run.objects.update(wake_at=ago(-ENDLESS))
+    site.start_worker(SITUATION_IS_DEPLOYED="yes")
+    add_runs(OTHERS, task_path=NEW)
+    site.watch_runs(len(OTHERS), status="completed")
 
 
 def a_large_customer_is_removed(site):
@@ -314,6 +361,11 @@ def one_tenant_has_30_long_exports(site):
 def thirty_tenants_send_their_first_long_reports(site):
     site.start_worker()
     site.enqueue(customers(30), seconds=0.9 * STANDSTILL)
+
+
+def a_web_request_is_blocked_beside_long_reports(site):
+    site.enter_context(held_lock("LOCK TABLE auth_group", "SELECT FROM auth_group"))
+    thirty_tenants_send_their_first_long_reports(site)
 
 
 def thirty_tenants_send_long_reports_as_every_night(site):

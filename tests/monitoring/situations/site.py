@@ -54,8 +54,9 @@ class Site(ExitStack):
     def configure(self, **values):
         self._settings.TENANTFAIR = self._settings.TENANTFAIR | values
 
-    def start_worker(self, *options):
+    def start_worker(self, *options, **variables):
         environment = os.environ | {
+            **variables,
             "DATABASE_URL": with_database(os.environ["DATABASE_URL"], connection.settings_dict["NAME"]),
             "DJANGO_SETTINGS_MODULE": "tests.monitoring.situations.project",
             "SITUATION_SETTINGS": json.dumps(self._settings.TENANTFAIR),

@@ -14,11 +14,11 @@ from tenantfair.periodic import fire_due
 from tenantfair.runs.upkeep.expiring import expire_in_batches
 from tenantfair.testing import drain
 from tests.contrib.celery import project
-from tests.monitoring.situations.table import DAY, MINUTE, OTHERS, RARE, TASK, customers
+from tests.monitoring.situations.table import DAY, MINUTE, NEW, OTHERS, RARE, TASK, customers
 from tests.monitoring.situations.tasks import BROKEN_SCHEDULE
 from tests.support import tasks
 from tests.support.factories import claim, worker_status
-from tests.support.monitoring.blockers import open_plan_change, read_only
+from tests.support.monitoring.blockers import held_lock, open_plan_change, read_only
 from tests.support.monitoring.figures import add_runs, ago, were_due
 
 ERRORS = [{"exception_class_path": "builtins.OSError", "traceback": ""}]
@@ -47,11 +47,21 @@ def pile_up(tenants, each, **columns):
     were_due(range(0, 300, 30))
 
 
-def lock_a_table(tenants, seconds):
+def hang(tenants, seconds):
     took(0.05, until=seconds + 1)
     hold_threads(tenants, 10 // len(tenants), seconds)
     WorkerStatus.objects.update(busy=10)
     add_runs(tenants, 20, task_path=TASK, wake_at=ago(seconds))
+
+
+def lock_a_table(tenants, seconds):
+    hang(tenants, seconds)
+    return held_lock("LOCK TABLE auth_group", *["SELECT FROM auth_group"] * 10)
+
+
+def give_back_new_runs():
+    errors = [{"exception_class_path": "builtins.ImportError", "traceback": ""}]
+    add_runs(OTHERS, 12, "scheduled", task_path=NEW, claim_abandons=1, errors=errors, enqueued_at=ago(MINUTE))
 
 
 def refuse_calls(seconds):
@@ -89,6 +99,20 @@ def a_celery_task_fails_in_a_loop():
 def a_celery_task_is_not_registered():
     project.app.send_task("shop.gone")
     drain()
+
+
+def a_busy_task_cannot_be_imported():
+    add_runs(OTHERS, 1, "completed", task_path=NEW, finished_at=ago(2 * MINUTE))
+    give_back_new_runs()
+
+
+def a_mail_server_hangs():
+    hang(OTHERS, 6 * MINUTE)
+
+
+def each_new_worker_is_killed():
+    for minutes in (1, 2, 3):
+        worker_status(started_at=ago(minutes * MINUTE + 45), seen_at=ago(minutes * MINUTE))
 
 
 def a_task_kills_its_process():
@@ -177,15 +201,15 @@ def the_tenants_function_raises():
 
 
 def a_table_is_locked_under_eight_tenants():
-    lock_a_table(customers(8), 6 * MINUTE)
+    return lock_a_table(customers(8), 6 * MINUTE)
 
 
 def a_table_is_locked_under_five_tenants():
-    lock_a_table(OTHERS, 6 * MINUTE)
+    return lock_a_table(OTHERS, 6 * MINUTE)
 
 
 def a_table_has_just_been_locked():
-    lock_a_table(OTHERS, 70)
+    return lock_a_table(OTHERS, 70)
 
 
 def the_worker_is_killed_again_and_again():
@@ -284,6 +308,21 @@ def some_attempts_are_retried():
     add_runs(OTHERS, 40, "completed", task_path=TASK, finished_at=ago(10), failures=1, errors=ERRORS)
     add_runs(OTHERS, 2, "scheduled", task_path=TASK, failures=1, errors=ERRORS)
     activity.record(activity.Tally(starts=255, completed=200, retried=45))
+
+
+def a_deployment_kills_all_workers():
+    for number in range(40):
+        worker_status(started_at=ago(DAY), seen_at=ago(MINUTE + 10 * number))
+
+
+def a_rolling_deployment_adds_a_busy_task():
+    give_back_new_runs()
+    add_runs(OTHERS, 1, "completed", task_path=NEW, finished_at=ago(5))
+
+
+def a_web_request_is_blocked_beside_long_reports():
+    thirty_tenants_send_their_first_long_reports()
+    return held_lock("LOCK TABLE auth_group", "SELECT FROM auth_group")
 
 
 def a_large_customer_is_removed():

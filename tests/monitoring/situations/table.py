@@ -10,6 +10,8 @@ from tests.monitoring.situations import tasks
 
 MINUTE, DAY = 60, 86_400
 TASK, RARE = tasks.work.module_path, tasks.invoice.module_path
+# Only workers of a later version have it.
+NEW = f"{tasks.__name__}.newsletter"
 OTHERS = ["globex", "hooli", "initech", "umbrella", "wonka"]
 
 
@@ -44,9 +46,10 @@ INCIDENTS = [
     red("a_queue_has_no_worker", "queue_unserved", "QueueUnserved", '"llm"'),
     red("claims_are_blocked", "stalled", "TenantStalled", "tenantfair_doctor"),
     red("all_threads_hang", "stalled", "TenantStalled", "acme", TASK, "pause it"),
-    amber("a_table_has_just_been_locked", "stalled", "WorkersBehind", "may be stalled", TASK),
-    red("a_table_is_locked_under_five_tenants", "stalled", "TenantStalled", TASK, "pause their task"),
-    red("a_table_is_locked_under_eight_tenants", "stalled", "TenantStalled", TASK, "pause their task"),
+    amber("a_table_has_just_been_locked", "stalled", "WorkersBehind", "wait for a lock", "'migrate'"),
+    red("a_table_is_locked_under_five_tenants", "stalled", "TenantStalled", "wait for a lock", "'migrate'"),
+    red("a_table_is_locked_under_eight_tenants", "stalled", "TenantStalled", "wait for a lock", "'migrate'"),
+    red("a_mail_server_hangs", "stalled", "TenantStalled", TASK, "pause their task", "standstill"),
     red(
         "a_vendor_only_answers_429",
         "stalled",
@@ -61,6 +64,7 @@ INCIDENTS = [
         "NoWorker LeasesExpired",
         TASK,
     ),
+    amber("each_new_worker_is_killed", "workers_dying", "WorkersDying", "keep dying"),
     amber("pauses_are_forgotten", "tasks_paused tenants_paused", "LongPause", "acme", TASK, "3 d"),
     amber("batches_stay_open", "old_batch", "BatchOld", "acme", "3 d"),
     # Runs fail
@@ -77,6 +81,9 @@ INCIDENTS = [
     red("a_task_kills_its_process", "runs_poisoned", "RunsPoisoned", "acme", TASK),
     red("a_celery_task_fails_in_a_loop", "retry_loop", "RetryLoop", "shop.again: ValueError"),
     red("a_celery_task_is_not_registered", "task_not_runnable", "RunsAbandoned", "shop.gone"),
+    red(
+        "a_busy_task_cannot_be_imported", "task_not_runnable", "TaskUnrunnable RunsAbandoned", "cannot import"
+    ),
     red("the_tenants_function_raises", "schedule_not_firing", "TicksFailing", "digest: ConnectionError"),
     amber("all_runs_of_a_task_expire", "runs_expired", "RunsExpired", "366", "acme", TASK),
     # Too much work
@@ -102,6 +109,8 @@ HEALTHY = [
     green("idle"),
     red("scaled_to_zero_with_nothing_due", "no_worker", "NoWorker", "No worker is running"),
     amber("a_rolling_deployment", "workers_retiring", "", "stopped or replaced"),
+    green("a_deployment_kills_all_workers"),
+    red("a_rolling_deployment_adds_a_busy_task", "task_not_runnable", "RunsAbandoned", "cannot import"),
     green("a_large_customer_is_removed"),
     # Some runs fail
     green("some_attempts_are_retried"),
@@ -117,6 +126,7 @@ HEALTHY = [
     green("three_hundred_tenants_send_short_reports"),
     green("one_tenant_has_30_long_exports"),
     amber("thirty_tenants_send_their_first_long_reports", "stalled", "WorkersBehind", "may be stalled", TASK),
+    amber("a_web_request_is_blocked_beside_long_reports", "stalled", "WorkersBehind", "may be stalled", TASK),
     green("thirty_tenants_send_long_reports_as_every_night"),
     green("thirty_tenants_send_long_reports_with_progress"),
 ]

@@ -46,3 +46,10 @@ def work(context, seconds=0, then=None, failures=0, progress=False):
 @task(retry_limit=0)
 def invoice():
     raise OSError
+
+
+if os.environ.get("SITUATION_IS_DEPLOYED"):
+
+    @task
+    def newsletter(*args):
+        pass

@@ -13,6 +13,8 @@ MODULE = "tests.long.processes.hanging_tasks"
 MAIL = r"\S+/hanging_tasks\.py:\d+ in send_mail, inside threading\.wait"
 FETCH = r"\S+/hanging_tasks\.py:\d+ in fetch, inside asyncio\.tasks\.sleep"
 
+BLOCKED = "SELECT pid FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()"
+
 
 @pytest.mark.parametrize(
     ("options", "tasks"),
@@ -88,9 +90,9 @@ def test_a_migration_that_waits_behind_a_long_transaction_is_traced_to_that(make
         with report.transaction():
             report.execute("TABLE orders")
             migrated = in_background(migration.execute, "ALTER TABLE orders ADD paid boolean")
-            until(lambda: stage.query("SELECT pid FROM pg_locks WHERE NOT granted"), "the migration waits")
+            until(lambda: stage.query(BLOCKED), "the migration waits")
             stage.enqueue("hanging_tasks.query", count=4)
-            until(lambda: len(stage.query("SELECT pid FROM pg_locks WHERE NOT granted")) == 5, "all wait")
+            until(lambda: len(stage.query(BLOCKED)) == 5, "all wait")
             stage.enqueue("hanging_tasks.query", tenant="globex")
             holder = f"pid {report.info.backend_pid}, application 'report'"
 
@@ -122,7 +124,9 @@ def test_a_lost_standby_is_blamed_and_no_worker_or_tenant(make_stage):
     until(lambda: stage.query("SELECT id FROM tenantfair_workerstatus"), "the worker reports")
     require_standby("nobody")
     try:
-        waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+        waiting = (
+            "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND datname = current_database()"
+        )
         until(lambda: enqueue() and stage.query(waiting), "a commit of the worker waits")
         due = enqueue()
         said = list(until_all_say(stage, cause, "stalled").values())

@@ -117,6 +117,11 @@ def discard_pool(connection: Any, wait_seconds: float = 0) -> None:
         pool.close(timeout=wait_seconds)
 
 
+def has_pool(connection: Any) -> bool:
+    """Return whether `connection`'s alias is known to have a pool. Reading `pool` would create one."""
+    return connection.alias in getattr(connection, "_connection_pools", ())
+
+
 def limit_pool_wait(connection: Any, seconds: float) -> bool:
     """Let this one connection object wait only `seconds` for its pool. Return False if that is impossible."""
     if not isinstance(getattr(connection, "_connection_pools", None), dict):

@@ -22,16 +22,19 @@ def connect_first(attempt: Attempt) -> Outcome | None:
     """Get the sessions that the task was lately refused. Return an outcome if it must not be called."""
     if not (aliases := attempt.monitor.scarce_aliases()):
         return None
+    seconds: float | None = None
     try:
         running.reserve(aliases)
-    except AttemptEnded as ended:  # it got no turn
-        return ended.outcome
+    except AttemptEnded:  # it got no turn
+        seconds = _SHORTEST_SECONDS
     except TaskInterrupted:
         return Released(attempt.lease, started=False)
     except Exception as error:  # the task itself meets any other error, if it needs that connection
-        if (seconds := back_off(attempt, error)) is not None:
-            return Snoozed(attempt.lease, delay=timedelta(seconds=seconds), is_imposed=True)
-    return None
+        seconds = back_off(attempt, error)
+    # Also with manual recovery, because the task has not begun.
+    return (
+        None if seconds is None else Snoozed(attempt.lease, delay=timedelta(seconds=seconds), is_imposed=True)
+    )
 
 
 def back_off(attempt: Attempt, error: BaseException) -> float | None:

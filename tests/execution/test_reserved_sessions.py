@@ -1,11 +1,13 @@
 """After a refusal, a worker gets a session before it calls the task, and changes nothing else for it."""
 
+import os
 from functools import partial
 
 import pytest
 from django.db import connections
 from django.db.backends.signals import connection_created
 
+from tenantfair.execution.sessions import pools
 from tenantfair.runs import Completed, Snoozed
 from tenantfair.worker.connections import shortages
 from tests.execution.steps import async_step, lease_for, one_slot, step
@@ -94,11 +96,55 @@ def test_a_session_that_the_task_has_not_used_is_closed(slot, role):
     until(lambda: sessions(role) == [], "the session ends")
 
 
-def test_a_pool_gets_an_unused_session_back(slot, configure):  # noqa: F811
-    configure(CONN_MAX_AGE=0, OPTIONS={"pool": {"min_size": 1, "max_size": 1}})
+@pytest.fixture
+def pooled(slot, role, configure):  # noqa: F811
+    allow(role, -1)
+    configure(USER=role, PASSWORD=role, CONN_MAX_AGE=0, OPTIONS={"pool": {"min_size": 1, "max_size": 1}})
 
-    assert slot.run(lambda: connections[ALIAS].pool.get_stats()["pool_available"]) == 0
+
+def available():
+    return connections[ALIAS].pool.get_stats()["pool_available"]
+
+
+def test_a_pool_gets_an_unused_session_back(slot, pooled):
+    slot.run(pid)
+
+    assert slot.run(available) == 0
     assert slot.run(pid)
+
+
+def test_the_session_and_the_turn_of_a_small_pool_stay_free_until_the_first_query(slot, pooled):
+    with pools.fitted_to(2):
+        slot.run(pid)
+
+        assert slot.run(lambda: [available(), len(pools.small_pool_turns(ALIAS).held)]) == [1, 0]
+
+
+def test_no_pool_is_created_before_the_task_has_chosen_its_database(slot, pooled):
+    def task():
+        connections[ALIAS].settings_dict["NAME"] = "postgres"
+        return sql("SELECT current_database()")
+
+    assert slot.run(task) == ["postgres"]
+
+
+def test_a_database_that_an_earlier_task_has_chosen_holds_up_no_run(slot):
+    connections.settings[ALIAS]["NAME"] = "postgres"
+
+    assert is_called(slot)
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
+def test_a_forked_child_leaves_the_reserved_session_to_its_parent(slot, role):
+    allow(role, -1)
+
+    def task():
+        reserved = sessions(role)
+        if not (child := os.fork()):
+            os._exit(pid() in reserved)
+        return [os.waitpid(child, 0)[1], pid() in reserved]
+
+    assert slot.run(task) == [0, True]
 
 
 def test_a_session_that_has_ended_before_the_first_query_is_replaced(slot, role):

@@ -100,7 +100,6 @@ def execute(context: RunContext, first: Any) -> Any:
         tracer.revoke(task, request, "expired")
         raise AttemptEnded(runs.Expired(lease))
     _guard_connections(task)
-    replacing.mark_last_steps(task)
     hard, soft = time_limits(task.app, message)
     control = context.running.monitor.control
     with control.limited(hard, soft, SoftTimeLimitExceeded):

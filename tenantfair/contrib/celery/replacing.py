@@ -5,9 +5,10 @@ The run is scheduled meanwhile, and looks at the earlier steps now and then: a c
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from functools import cache, wraps
+from functools import wraps
 from typing import Any, Final
 from uuid import UUID
 
@@ -26,19 +27,21 @@ _GIVEN_UP: Final = "given up"
 _SHORTEST_PAUSE: Final = timedelta(minutes=1)
 
 
-@cache
-def mark_last_steps(task: Task) -> None:
-    """Have each replacement of the task end in one marked step. Celery misses the body of a chord."""
-    replace = task.replace
+def _marking_last_step(replace: Callable[..., Any]) -> Callable[..., Any]:
+    """Have each replacement end in one marked step. Celery misses the body of a chord."""
 
     @wraps(replace)
-    def replace_marked(sig: Signature, *args: Any, **kwargs: Any) -> Any:
-        if canvas.last_part(sig).get("subtask_type") == "group":
-            sig |= task.app.tasks["celery.accumulate"].s(index=0)
-        canvas.last_part(sig)["options"][NESTING] = task.request.get(NESTING, 0) + 1
-        return replace(sig, *args, **kwargs)
+    def replace_marked(self: Task, sig: Signature) -> Any:
+        if current.of_task(self.request.id) is not None:
+            if canvas.last_part(sig).get("subtask_type") == "group":
+                sig |= self.app.tasks["celery.accumulate"].s(index=0)
+            canvas.last_part(sig)["options"][NESTING] = self.request.get(NESTING, 0) + 1
+        return replace(self, sig)
 
-    task.replace = replace_marked
+    return replace_marked
+
+
+Task.replace = _marking_last_step(Task.replace)
 
 
 def note_step(attempt: current.Attempt, message: Message) -> None:

@@ -6,9 +6,12 @@ its tenant's database, or set what a receiver of `connection_created` reads.
 
 from __future__ import annotations
 
-from functools import partial
+import os
 from typing import Any
 
+import psycopg
+
+from tenantfair.db import internals
 from tenantfair.execution.sessions import reuse
 
 
@@ -16,18 +19,30 @@ class ReservedSession:
     """A new, idle or pooled session for `connection`. Opening it raises what connecting would."""
 
     def __init__(self, connection: Any) -> None:
-        self._target = reuse.target_of(connection)
+        self._target, self._pid = reuse.target_of(connection), os.getpid()
+        # A new pool would keep the present settings, which the task may yet change. So only a place is held.
+        self._is_placeholder = reuse.is_pooled(connection) and not internals.has_pool(connection)
+        self._pool = None if self._is_placeholder else connection.pool
+        params = connection.get_connection_params()
         with connection.wrap_database_errors:
-            self._session = session = connection.get_new_connection(connection.get_connection_params())
-        self.release = partial(connection.pool.putconn, session) if connection.pool else session.close
+            self._session = (
+                psycopg.connect(**params) if self._is_placeholder else connection.get_new_connection(params)
+            )
 
     def take(self, connection: Any) -> Any:
         """Return the session if it is the one that `connection` would open now. Otherwise release it."""
-        if (
-            reuse.target_of(connection) == self._target
-            and not reuse.has_own_way_to_connect(type(connection))
-            and reuse.answers(self._session)
-        ):
+        is_same = reuse.target_of(connection) == self._target and os.getpid() == self._pid
+        is_usable = not (self._is_placeholder or reuse.has_own_way_to_connect(type(connection)))
+        if is_same and is_usable and reuse.answers(self._session):
             return self._session
         self.release()
         return None
+
+    def release(self) -> None:
+        """Close the session, or return it to its pool. A process that the task has forked leaves it alone."""
+        if os.getpid() != self._pid:
+            return
+        if self._pool:
+            self._pool.putconn(self._session)
+        else:
+            self._session.close()

@@ -79,6 +79,12 @@ def target_of(connection: Any) -> str:
     return repr([connection.alias, *(connection.settings_dict[key] for key in keys)])
 
 
+def addresses() -> dict[str, list[object]]:
+    """Return the database and the role to which each alias points now."""
+    keys = ("NAME", "USER", "HOST", "PORT")
+    return {alias: list(map(each.get, keys)) for alias, each in connections.settings.copy().items()}
+
+
 def is_pooled(connection: Any) -> bool:
     """Return whether the sessions of `connection` come from Django's pool."""
     return connection.vendor == "postgresql" and bool(connection.settings_dict["OPTIONS"].get("pool"))

@@ -43,6 +43,8 @@ class IdleSessions:
     """Safe to use from any thread. Without `keeps_unasked`, it keeps only what `CONN_MAX_AGE` asks for."""
 
     def __init__(self, *, keeps_unasked: bool = False) -> None:
+        # Those from before any task could change them.
+        self.addresses = reuse.addresses()
         self._targets: dict[str, Target] | None = {} if keeps_unasked else None
         # Whoever removes an entry owns its session. Tasks take no lock for that: they may be interrupted.
         self._idle: dict[_Idle, bool] = {}

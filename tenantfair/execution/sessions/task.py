@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -64,15 +64,19 @@ class TaskSessions:
 
     def reserve(self, alias: str) -> None:
         """Get the session with which the task will connect to `alias`, unless it is connected."""
+        if reuse.addresses()[alias] != self.store.addresses.get(alias):
+            return  # an earlier task has chosen that database, perhaps for another tenant
         connection = connections[alias]
         self._wrap(connection, connections.settings[alias])
         if connection.vendor == "postgresql" and connection.connection is None:
             self._reserved[connection] = ReservedSession(connection)
 
     def release_reserved(self) -> None:
-        """Give back the reserved sessions that the task has not used."""
+        """Give back the reserved sessions that the task has not used, and a turn that served only them."""
         while self._reserved:
             self._reserved.popitem()[1].release()
+        if not self.opened:
+            self._end_turn()
 
     def _wrap(self, connection: Any, settings: dict[str, Any]) -> None:
         if connection.vendor == "postgresql" and (wrapper := Wrapper.of(connection)) not in self._wrappers:
@@ -159,13 +163,16 @@ class Running:
             own.lease = lease
         return (own.turns.admit(lease) if own and own.turns else None) or pools.admit(lease)
 
-    def reserve(self, aliases: Iterable[str]) -> None:
-        """Get sessions for this thread's task. One for another thread is only tried, and left free for it."""
-        if (own := self.by_thread.get(threading.get_ident())) is not None:
-            for alias in sorted(aliases):  # the unknown one is first
-                own.reserve(alias or DEFAULT_DB_ALIAS)
-                if alias == UNKNOWN_ALIAS:
-                    own.release_reserved()
+    def reserve(self, aliases: Collection[str]) -> None:
+        """Get sessions for this thread's task."""
+        if (own := self.by_thread.get(threading.get_ident())) is None:
+            return
+        # The task's other threads, or the tasks that share a small pool, would miss a session that is held.
+        is_trial = UNKNOWN_ALIAS in aliases or any(map(pools.small_pool_turns, aliases))
+        for alias in aliases:
+            own.reserve(alias or DEFAULT_DB_ALIAS)
+            if is_trial:
+                own.release_reserved()
 
     def on_connect(self, connection: Any, **_: Any) -> None:
         """Note a new connection. It receives `connection_created` during `leftovers.watching()`."""

@@ -1,9 +1,10 @@
 """A task that has replaced itself ends with its replacement, whose last step runs once."""
 
 from datetime import timedelta
+from unittest.mock import patch
 
 import pytest
-from celery import chord, group
+from celery import Task, chord, group
 from celery.exceptions import ChordError
 
 from tenantfair import runs
@@ -154,3 +155,32 @@ def test_it_ends_with_a_last_step_inside_the_body_of_a_chord(any_backend, shape)
 
     assert [fresh(result).result for result, _ in results] == [value for _, value in results]
     assert unended() == 0
+
+
+class Extending(Task):
+    def replace(self, steps):
+        return super().replace(group(steps) | stored.total.s() | echo.s())
+
+
+@app.task(name="extend", bind=True, base=Extending)
+def extend(self):
+    return self.replace(steps=[echo.si(1), echo.si(2)])
+
+
+@pytest.mark.slow
+def test_a_projects_own_replace_comes_first():
+    result = extend.delay()
+
+    drain(now=LATER)
+
+    assert (fresh(result).result, unended()) == (3, 0)
+
+
+def test_a_test_can_patch_replace_and_undo_that():
+    with patch.object(Task, "replace", return_value="patched"):
+        patched = become.delay("chain", "a", "b")
+        drain()
+    real = become.delay("chain", "a", "b")
+    drain()
+
+    assert (fresh(patched).result, fresh(real).result) == ("patched", "b")

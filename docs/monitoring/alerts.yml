@@ -1,8 +1,8 @@
 # Alert rules for Prometheus. Every worker and web process reports the same gauges, so the rules take their maximum.
 # tenantfair_problem and tenantfair_warning are what the dashboard's banner and tenantfair_health report.
 # If one Prometheus watches several projects, add the label that tells them apart to each `by (...)` and `on (...)`.
-# One reading can miss a trend or a sample, which must not end its alert. So those rules use max_over_time(). Where that
-# would also make a short incident fire, they do so only once ALERTS says that they fire.
+# One reading can miss a trend or a sample, which must not end its alert. So once ALERTS says that such a rule fires, it
+# uses max_over_time(). TenantfairWorkersBehind always does, because a slow backlog would otherwise keep restarting its wait.
 groups:
   - name: tenantfair
     rules:
@@ -112,7 +112,10 @@ groups:
           description: It may have flooded itself. manage.py tenantfair_health --show-tenants names it.
 
       - alert: TenantfairLongAtLimit
-        expr: max by (database) (max_over_time(tenantfair_warning{kind="long_at_cap"}[3m])) > 0
+        expr: >-
+          max by (database) (tenantfair_warning{kind="long_at_cap"}) > 0
+          or max by (database) (max_over_time(tenantfair_warning{kind="long_at_cap"}[2m])) > 0
+          and on (database) ALERTS{alertname="TenantfairLongAtLimit", alertstate="firing"}
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -172,7 +175,10 @@ groups:
           description: It finds work by polling. Behind a transaction pooler, set LISTEN_DATABASE.
 
       - alert: TenantfairConnectionsScarce
-        expr: max by (database) (max_over_time(tenantfair_warning{kind="connections_scarce"}[3m])) > 0
+        expr: >-
+          max by (database) (tenantfair_warning{kind="connections_scarce"}) > 0
+          or max by (database) (max_over_time(tenantfair_warning{kind="connections_scarce"}[2m])) > 0
+          and on (database) ALERTS{alertname="TenantfairConnectionsScarce", alertstate="firing"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -180,7 +186,10 @@ groups:
           description: manage.py tenantfair_health names the limit. Raise it, run fewer threads or use a pooler.
 
       - alert: TenantfairOldSnapshot
-        expr: max by (database) (max_over_time(tenantfair_warning{kind="old_snapshot"}[3m])) > 0
+        expr: >-
+          max by (database) (tenantfair_warning{kind="old_snapshot"}) > 0
+          or max by (database) (max_over_time(tenantfair_warning{kind="old_snapshot"}[2m])) > 0
+          and on (database) ALERTS{alertname="TenantfairOldSnapshot", alertstate="firing"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -188,7 +197,10 @@ groups:
           description: manage.py tenantfair_health names the session, standby or slot that holds vacuum back.
 
       - alert: TenantfairRunsAbandoned
-        expr: max by (database) (max_over_time(tenantfair_problem{kind="task_not_runnable"}[3m])) > 0
+        expr: >-
+          max by (database) (tenantfair_problem{kind="task_not_runnable"}) > 0
+          or max by (database) (max_over_time(tenantfair_problem{kind="task_not_runnable"}[2m])) > 0
+          and on (database) ALERTS{alertname="TenantfairRunsAbandoned", alertstate="firing"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -196,7 +208,10 @@ groups:
           description: manage.py tenantfair_health names the task.
 
       - alert: TenantfairTenantFailing
-        expr: max by (database) (max_over_time(tenantfair_warning{kind=~"runs_failing|retry_loop|schedule_not_firing|schedule_failing"}[3m])) > 0
+        expr: >-
+          max by (database) (tenantfair_warning{kind=~"runs_failing|retry_loop|schedule_not_firing|schedule_failing"}) > 0
+          or max by (database) (max_over_time(tenantfair_warning{kind=~"runs_failing|retry_loop|schedule_not_firing|schedule_failing"}[2m])) > 0
+          and on (database) ALERTS{alertname="TenantfairTenantFailing", alertstate="firing"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -204,7 +219,10 @@ groups:
           description: manage.py tenantfair_health --show-tenants names the tenant, the task and its error.
 
       - alert: TenantfairRunsSnoozing
-        expr: max by (database) (max_over_time(tenantfair_warning{kind="runs_snoozing"}[3m])) > 0
+        expr: >-
+          max by (database) (tenantfair_warning{kind="runs_snoozing"}) > 0
+          or max by (database) (max_over_time(tenantfair_warning{kind="runs_snoozing"}[2m])) > 0
+          and on (database) ALERTS{alertname="TenantfairRunsSnoozing", alertstate="firing"}
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -312,9 +312,11 @@ class CallControl:
 
     def location(self) -> str:
         """Return in a few words where the call is now."""
-        if (awaited := self._coroutine) is not None:
-            return locations.describe(locations.of_coroutine(*awaited, self.thread))
-        return locations.describe([frame for frame, _ in walk_tb(self.stack())])
+        with suppress(Exception):  # a log line must not end the worker's or the process's own thread
+            if (awaited := self._coroutine) is not None:
+                return locations.describe(locations.of_coroutine(*awaited, self.thread))
+            return locations.describe([frame for frame, _ in walk_tb(self.stack())])
+        return locations.UNKNOWN
 
 
 def _raise_in(thread: int, error: type[BaseException]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from itertools import takewhile
-from types import FrameType
+from types import CoroutineType, FrameType
 from typing import Final
 
 from tenantfair.core.display import printable
@@ -57,9 +57,10 @@ def describe(frames: list[FrameType]) -> str:
 
 
 def _awaited(coroutine: object) -> Iterator[FrameType]:
-    while frame := getattr(coroutine, "cr_frame", None):
+    # By type, because any attribute of another awaitable may run the project's code.
+    while type(coroutine) is CoroutineType and (frame := coroutine.cr_frame):
         yield frame
-        coroutine = getattr(coroutine, "cr_await", None)
+        coroutine = coroutine.cr_await
 
 
 def _is_projects(frame: FrameType) -> bool:

@@ -160,6 +160,12 @@ def test_a_late_queue_and_a_rolling_deployment_page_only_after_five_minutes_in_a
     )
 
 
+def test_a_short_burst_every_three_minutes_fires_nothing(tmp_path):
+    changes = dict.fromkeys(INCIDENTS["TenantfairConnectionsScarce"], "1 0 0 " * 20)
+
+    passes([firing(changes, "TenantfairConnectionsScarce", [])], tmp_path)
+
+
 def test_workers_that_keep_crashing_fire_an_alert_and_those_of_one_moment_do_not(tmp_path):
     crashed = 'worker_events_total{event="crashed"}'
     at_once = firing({crashed: "0+0x9 20+0x60"}, "TenantfairWorkersDying", [])

@@ -45,3 +45,24 @@ def test_a_location_is_one_short_line():
 
     assert found.isprintable()
     assert len(found) < 200
+
+
+def test_no_attribute_of_another_awaitable_is_read():
+    class Proxy:
+        def __await__(self):
+            return self
+
+        def __next__(self):
+            return None
+
+        def close(self): ...
+
+        def __getattr__(self, name):
+            raise KeyError(name)
+
+    async def call():
+        await Proxy()
+
+    (coroutine := call()).send(None)
+
+    assert locations.of_coroutine(coroutine, 0, None) == [coroutine.cr_frame]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import Final, NamedTuple
@@ -53,15 +54,16 @@ def in_the_way(
 ) -> ServerWait | None:
     """Return the wait that explains why a run of `queue` is held back for `cause`, if one does.
 
-    A task's session cannot be told from a web request's. So a lock counts only if more sessions wait for it
-    than half of the threads that the run waits for.
+    A task's session cannot be told from a web request's. So a lock counts only if several sessions wait for
+    it, and more than half of the threads that the run waits for.
     """
     workers = capacity.serving(queue)
     if cause in {"workers_full", "at_cap"}:
         threads = sum(each.busy for each in workers)
     else:
         threads = sum(each.threads for each in workers) if cause == "awaiting_turn" else 0
-    return next((each for each in waits if each.blocks_workers or 0 < threads < 2 * each.sessions), None)
+    least = max(threads // 2 + 1, 2) if threads else math.inf
+    return next((each for each in waits if each.blocks_workers or each.sessions >= least), None)
 
 
 def sentence(waits_for: WaitsFor, sessions: int) -> str:

@@ -11,10 +11,11 @@ waiter AS MATERIALIZED (
     SELECT
         pid,
         clock_timestamp() - waitstart >= %(age)s AS is_long,
-        -- It only wants to read or write one of tenantfair's tables, as workers do.
+        -- It only wants to read or write a table that every claim or report needs.
         mode IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock') AND locktype = 'relation'
             AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
-            AND relation::regclass::text LIKE 'tenantfair\_%%' AS needs_own_table,
+            AND relation::regclass::text ~ '^tenantfair_(run|policy|partition|schedule|workerstatus)$'
+            AS needs_own_table,
         -- pg_blocking_pids() is costly, so the first that wants a lock stands for all that want the same.
         first_value(pid) OVER (
             PARTITION BY

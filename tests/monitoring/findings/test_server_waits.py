@@ -1,6 +1,8 @@
 """The health check, the banner and `explain` name the lock that tasks wait for, and no other."""
 
+import pickle
 from io import StringIO
+from unittest import mock
 
 import pytest
 from django.contrib.auth.models import Group
@@ -72,6 +74,30 @@ def test_a_lock_that_no_more_than_half_of_the_threads_can_wait_for_is_not_blamed
     with held_lock(ADVISORY, *[ADVISORY] * waiting):
         assert causes() == (dict.fromkeys(["stalled", "queue_late", "slow_run"]), None)
         assert "Long runs" in health()
+
+
+def test_one_blocked_request_is_not_taken_for_the_only_running_task():
+    WorkerStatus.objects.update(threads=1, busy=1)
+
+    with held_lock(ADVISORY, ADVISORY):
+        assert causes()[1] is None
+
+
+def test_a_lock_on_a_table_that_no_claim_needs_does_not_hide_a_missing_worker():
+    WorkerStatus.objects.all().delete()
+
+    with held_lock("LOCK TABLE tenantfair_auditentry IN SHARE MODE", "DELETE FROM tenantfair_auditentry"):
+        found, of_tenant = causes()
+
+    assert (found["no_worker"], of_tenant) == (None, None)
+
+
+def test_records_that_were_pickled_without_these_fields_load_whole():
+    for record in (runs.explain_tenant("globex"), monitoring.problems()[0]):
+        with mock.patch.object(type(record), "__getstate__", return_value=record.__getstate__()[:-3]):
+            older = pickle.dumps(record)
+
+        assert pickle.loads(older) == record
 
 
 def test_a_short_wait_is_not_blamed(monkeypatch):

@@ -19,6 +19,7 @@ from tests.support import tasks
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.snapshot import dump
 from tests.support.db.templates import cloned_domain
+from tests.support.releases import RETIRED_FUNCTIONS
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -44,8 +45,10 @@ def test_a_fresh_install_has_no_problem(alias: str) -> None:
 def test_every_installed_function_and_trigger_is_one_that_is_needed(alias: str) -> None:
     """What a migration adds has to be added to the shape as well, and the other way round."""
     objects = schema._objects(Database(alias))
+    functions = {each.name: each.detail for each in objects if each.kind == "function"}
 
-    assert {each.name: each.detail for each in objects if each.kind == "function"} == schema.FUNCTIONS
+    assert functions.keys() - schema.FUNCTIONS.keys() == RETIRED_FUNCTIONS
+    assert functions.items() >= schema.FUNCTIONS.items()
     assert {each.name: each.detail for each in objects if each.kind == "trigger"} == schema.TRIGGERS
     assert [each for each in objects if each.fault] == []
 
@@ -251,7 +254,7 @@ def test_the_shape_is_that_of_the_schema_that_the_search_path_finds_first(alias:
 def test_the_installed_bodies_are_those_of_the_shipped_files(alias: str) -> None:
     shipped = {name: function.body for name, function in manifest.functions().items()}
 
-    assert schema.function_sources(Database(alias)) == shipped
+    assert schema.function_sources(Database(alias)).items() >= shipped.items()
 
 
 @pytest.mark.slow

@@ -67,16 +67,21 @@ BUILDS = {
     ),
     "a turn never ends": Build(_ENDLESS_TURN, scenarios.weights, Rule.QUANTUM, _BROKEN.TURN),
     "a call stops early": Build(
-        markers.with_statement("plan", "v_demand := 1;"),
+        markers.with_statement("plan", "p_call.demand_left := 1;"),
         scenarios.wide_backlog,
         Rule.STOPPED,
         _BROKEN.EARLY_STOP,
     ),
     "a call exceeds its demand": Build(
-        markers.with_statement("plan", "v_demand := 2;"), scenarios.backlog, Rule.BUDGET, _BROKEN.BUDGET
+        markers.with_statement("plan", "p_call.demand_left := 2;"),
+        scenarios.backlog,
+        Rule.BUDGET,
+        _BROKEN.BUDGET,
     ),
     "loans come before turns": Build(
-        markers.with_statement("plan", "v_lends := v_lends OR p_request.demand = 2;"),
+        markers.with_statement(
+            "plan", "p_call.is_done := (p_call.walk).demand = 2; EXIT WHEN p_call.is_done;"
+        ),
         scenarios.loans,
         Rule.LOAN,
         _BROKEN.LOAN,

@@ -6,6 +6,7 @@ from threading import Event
 
 import pytest
 from django.db import connections
+from psycopg.types.json import Jsonb
 
 from tenantfair import policy
 from tenantfair.exceptions import TenantFairError
@@ -61,8 +62,16 @@ def interfere(session, random, done):
 
 
 @pytest.mark.django_db(transaction=True)
-@pytest.mark.parametrize("share", ["starts", "slots"])
-def test_races_break_no_rule_and_leave_few_waits_unjudged(share):
+@pytest.mark.parametrize(
+    ("share", "limits", "cursors"),
+    [
+        ("starts", {}, 2),
+        ("slots", {}, 2),
+        ("slots", {"mail": {"turns": True}}, 3),
+        ("slots", {"mail": {"cap": 6}}, 4),
+    ],
+)
+def test_races_break_no_rule_and_leave_few_waits_unjudged(share, limits, cursors):
     def play():
         done = Event()
         editor = in_background(lambda: interfere(sessions[3], Random(3), done))
@@ -74,10 +83,10 @@ def test_races_break_no_rule_and_leave_few_waits_unjudged(share):
             editor.result()
 
     with open_claim_domain() as domain:
-        domain.options(share=share)
+        domain.options(share=share, queue_limits=Jsonb(limits))
         sessions = [domain.session() for _ in range(4)]
         certificate = certified(play)
     assert certificate.violations == []
     assert certificate.holds
     # Only the end of the recording cuts waits: at most one for each tenant and cursor.
-    assert certificate.waits - certificate.judged <= 2 * len(SCOPES)
+    assert certificate.waits - certificate.judged <= cursors * len(SCOPES)

@@ -6,23 +6,49 @@ from tenantfair.certify import Rule
 from tenantfair.sql import manifest
 from tests.certify.scene import certified, claim
 from tests.claim.test_queue_limits import limit
+from tests.support.claims import at
 from tests.support.randomized.history import MAX_ATTEMPTS, History
 from tests.support.randomized.model_check import open_model_domain
 
-pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
+pytestmark = pytest.mark.django_db(transaction=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "rule"), [({"cap": 1}, Rule.CAP), ({"rate": "1/h"}, Rule.RATE)])
 def test_a_claim_that_ignores_the_room_is_caught(domain, options, rule):
     limit(domain, **options)
     for scope in "ab":
         domain.queued(scope, queue_name="llm")
-    definition = manifest.functions()["tenantfair_walk_sets"].definition
-    domain.replace(definition.replace("least(v_request.demand, v_limit.room)", "v_request.demand"))
+    definition = manifest.functions()["tenantfair_run_sets"].definition
+    domain.replace(definition.replace("least(v_left, (p_call.queue_set).room)", "v_left"))
 
     assert {each.rule for each in certified(lambda: claim(domain, 2)).violations} == {rule}
 
 
+@pytest.mark.parametrize("has_turn", [True, False])
+@pytest.mark.parametrize("write", ["finish", "enqueue"])
+def test_a_tenant_that_begins_to_wait_during_a_call_is_not_passed(domain, write, has_turn):
+    """The write commits after the turns have read the borrowers, and before the walk that lends to them."""
+    domain.options(share="slots")
+    limit(domain, cap=100)
+    running = domain.claimed("a")
+    domain.claimed("b")
+    domain.options("a", lent_at=at(-1))
+    for scope in "ab":
+        domain.queued(scope, 5, queue_name="llm")
+    domain.queued("quiet", int(has_turn), queue_name="llm")
+    writes = {
+        "finish": lambda: domain.finish(*running),
+        "enqueue": lambda: domain.queued("new", queue_name="llm"),
+    }
+
+    def play():
+        assert "b" in domain.while_stopped(writes[write], "pick" if has_turn else "park", demand=4).scopes
+
+    assert certified(play).violations == []
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_random_histories_keep_the_bound(seed):
     def play():

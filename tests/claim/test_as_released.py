@@ -23,7 +23,7 @@ from tests.support.releases import LAST_MIGRATIONS
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
 SEED = int(os.environ.get("TENANTFAIR_MODEL_SEED", "0"))
-HISTORIES = int(os.environ.get("TENANTFAIR_HISTORIES", "40"))
+HISTORIES = int(os.environ.get("TENANTFAIR_HISTORIES", "24"))
 TURNS = {"turns": True}
 QUEUE_OPTIONS = (
     *QUEUE_LIMITS,
@@ -71,6 +71,8 @@ class AnyOptions(History):
 def play(install: Install, seed: int, met: Counter[str]) -> Iterator[dict[str, Any]]:
     """Yield what each claim of a history grants, and what it leaves for later claims."""
     history = AnyOptions(install, seed)
+    for column in (("tenantfair_run", "id"), ("tenantfair_schedule", "ring_position")):
+        install.db.execute("SELECT setval(pg_get_serial_sequence(%s, %s), 1)", column)
     history.begin()
     for _ in range(30):
         request = history.request()

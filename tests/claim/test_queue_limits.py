@@ -8,6 +8,7 @@ from psycopg.types.json import Jsonb
 
 from tenantfair.claim import claim_due
 from tenantfair.conf import stored_queue_limit
+from tests.claim.plans import QUEUED, fill
 from tests.support.claims import MAX_ATTEMPTS, NOW, at
 from tests.support.db.rows import in_background, result
 
@@ -156,6 +157,36 @@ def test_the_reserve_goes_only_to_a_tenant_below_its_share(domain):
     assert starts(domain.claim(1, reserve=1)) == "b"
     assert starts(domain.claim(3, reserve=3)) == "c"
     assert starts(domain.claim(2, reserve=1)) == "a"
+
+
+def test_the_runs_that_a_turn_has_read_are_not_granted_in_another_set(domain):
+    domain.options(share="slots")
+    limit(domain, cap=100)
+    domain.queued("a", 9, **LLM)
+    domain.queued("a", 9)
+    assert [row.queue_name for row in domain.claim(4, reserve=2).leases] == ["llm", "default"]
+
+
+def test_a_token_that_a_late_run_leaves_goes_to_a_turn_before_a_loan(domain):
+    domain.options(share="slots")
+    limit(domain, rate="1/h")
+    for scope in "ab":
+        domain.queued(scope, expires_at=at(-1), **LLM)
+    domain.queued("c", **LLM)
+    domain.claimed("busy")
+    domain.queued("busy", **LLM)
+    assert starts(domain.claim(8)) == "abc"
+
+
+def test_the_search_for_borrowers_does_not_lock_every_tenant_that_waits(domain):
+    domain.options(share="slots")
+    limit(domain, rate="1/h")
+    fill(domain, "'t' || n", QUEUED | {"queue_name": "'llm'", "expires_at": "'-infinity'"}, 600)
+    caller = domain.holding("SELECT 1")
+    assert domain.claim(8, by=caller).call.disposition == "budget"
+    free = domain.db.execute("SELECT FROM tenantfair_partition FOR UPDATE SKIP LOCKED").rowcount
+    caller.rollback()
+    assert free > 300
 
 
 @pytest.mark.django_db(transaction=True)

@@ -3,6 +3,7 @@
 from collections import Counter
 
 import pytest
+from psycopg.types.json import Jsonb
 
 from tests.claim.plans import LIVE, QUEUED, fill
 from tests.support.claims import at
@@ -109,14 +110,43 @@ def test_a_claim_makes_no_plan_that_must_be_empty(domain):
     make_busy(domain, 3)
     domain.queued("quiet")
     calls = calls_of_a_claim(domain, 11, reserve=10)
-    assert (calls["tenantfair_plan_turns"], calls["tenantfair_plan_loans"]) == (1, 0)
+    assert (calls["tenantfair_next_turns"], calls["tenantfair_rank_loans"]) == (1, 0)
 
 
-def test_a_claim_that_only_lends_reads_the_ring_once(domain):
+@pytest.mark.parametrize("queues", [[], ["unused"], ["default"], ["default", "mail"]])
+def test_a_claim_that_only_lends_plans_turns_once_in_each_set(domain, queues):
+    domain.options(queue_limits=Jsonb({queue: {"turns": True} for queue in queues}))
     make_busy(domain, 3)
     calls = calls_of_a_claim(domain, 11, reserve=10)
-    assert (calls["tenantfair_untidy_positions"], calls["tenantfair_plan_loans"]) == (0, 0)
-    assert calls["tenantfair_lease_runs"] == 1
+    assert calls["tenantfair_next_turns"] == 1 + len(queues)
+    assert (calls["tenantfair_untidy_positions"], calls["tenantfair_unvisited"]) == (0, 0)
+    assert calls["tenantfair_lease_picks"] == 1
+
+
+@pytest.mark.parametrize("turns", [0, 1])
+@pytest.mark.parametrize("limits", [{}, {"unused": {"turns": True}}, {"mail": {"cap": 1000}}])
+def test_a_claim_counts_each_borrower_once(domain, limits, turns):
+    def counts_of_a_claim():
+        scans = "SELECT pg_stat_get_xact_numscans('tenantfair_run_claimed'::regclass)"
+        with domain.db.transaction(force_rollback=True):
+            (before,) = domain.db.execute(scans).fetchone()
+            assert len(domain.claim(11 + turns, reserve=10).leases) == 1 + turns
+            return domain.db.execute(scans).fetchone()[0] - before
+
+    def counts_among(tenants):
+        make_busy(domain, tenants)
+        fill(domain, f"'t' || n % {tenants}", QUEUED | {"queue_name": "'mail'"}, 5 * tenants)
+        # Parking counts too, so a first claim does that for the new runs.
+        domain.claim(11, reserve=10)
+        domain.queued(f"quiet{tenants}", turns)
+        # A commit between two walks, as of autovacuum, makes the claim count again.
+        counts = min(counts_of_a_claim() for _ in range(3))
+        domain.claim(1, reserve=1)
+        return counts
+
+    domain.options(queue_limits=Jsonb(limits))
+    few = counts_among(3)
+    assert counts_among(33) - few == 30
 
 
 def test_a_borrowers_nudges_are_tidied_although_it_gets_no_visit(domain):

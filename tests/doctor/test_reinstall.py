@@ -26,7 +26,7 @@ CLAIM = "tenantfair_claim(timestamptz, timestamptz, integer, integer, text, bool
 DAMAGES = (
     f"DROP FUNCTION {CLAIM}",
     f"ALTER FUNCTION {CLAIM} RESET ALL",
-    "DROP FUNCTION tenantfair_admission, tenantfair_work, tenantfair_outlook, tenantfair_walk",
+    "DROP FUNCTION tenantfair_admission, tenantfair_work, tenantfair_outlook, tenantfair_run_call",
     "ALTER FUNCTION tenantfair_find_lost SECURITY DEFINER",
     "DROP FUNCTION tenantfair_run_changed, tenantfair_partition_changed, tenantfair_policy_changed,"
     " tenantfair_ring_truncated CASCADE",

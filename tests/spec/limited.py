@@ -186,7 +186,8 @@ class LimitedCall(Moment):
         ]
         chosen: dict[str, str] = {}
         for name, scope in sorted(waiting, key=lambda each: self.running(each[1])[each[0]]):
-            if (name, scope) not in self.spent:
+            # A locked partition is not read.
+            if (name, scope) not in self.spent and not self.domain.tenants[scope].locked:
                 chosen.setdefault(scope, name)
         running, loans = {scope: self.running(scope).total() for scope in chosen}, []
 

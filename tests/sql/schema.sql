@@ -509,6 +509,40 @@ CREATE SEQUENCE tenantfair_run_id_seq AS bigint START 1 INCREMENT 1;
 CREATE SEQUENCE tenantfair_schedule_ring_position_seq AS bigint START 1 INCREMENT 1;
 
 
+CREATE TYPE tenantfair_call AS (
+    request tenantfair_request,
+    reserve integer,
+    policy tenantfair_policy,
+    policy_row tid,
+    token uuid,
+    snapshot text,
+    may_lend boolean,
+    has_more_alarms boolean,
+    is_tidy boolean,
+    borrowers tenantfair_visit[],
+    outcomes tenantfair_outcome[],
+    inspections tenantfair_inspection[],
+    disposition text,
+    eligible_at timestamp with time zone,
+    walk tenantfair_request,
+    origin tenantfair_cursor,
+    cursor tenantfair_cursor,
+    demand_left integer,
+    grants_left integer,
+    visits_left integer,
+    passed bigint[],
+    refused bigint[],
+    spare_runs jsonb,
+    has_parked boolean,
+    is_cut boolean,
+    has_read_all boolean,
+    is_done boolean,
+    queue_set tenantfair_set,
+    has_changed boolean,
+    has_more boolean
+);
+
+
 CREATE TYPE tenantfair_candidate AS (
     id bigint,
     version tid,
@@ -566,6 +600,27 @@ CREATE TYPE tenantfair_claim_row AS (
 );
 
 
+CREATE TYPE tenantfair_inspection AS (
+    visit_ordinal integer,
+    ring_position bigint,
+    scope_key text,
+    cursor_before bigint,
+    cursor_after bigint,
+    disposition text,
+    outcome_count integer
+);
+
+
+CREATE TYPE tenantfair_outcome AS (
+    run_id uuid,
+    visit integer,
+    ordinal integer,
+    work_class text,
+    eligible_at timestamp with time zone,
+    is_poison boolean
+);
+
+
 CREATE TYPE tenantfair_pick AS (
     visit integer,
     ordinal integer,
@@ -607,6 +662,16 @@ CREATE TYPE tenantfair_request AS (
 );
 
 
+CREATE TYPE tenantfair_set AS (
+    name text,
+    queues text[],
+    key text,
+    room integer,
+    opens_at timestamp with time zone,
+    is_scarce boolean
+);
+
+
 CREATE TYPE tenantfair_visit AS (
     ring_position bigint,
     scope_key text COLLATE "C",
@@ -639,6 +704,11 @@ CREATE FUNCTION tenantfair_absorbed_ids(p_known text[])
 CREATE FUNCTION tenantfair_actor()
     RETURNS text
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_add_cursors(p_sets tenantfair_set[], p_policy tenantfair_policy)
+    RETURNS tenantfair_cursor
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_admissible_head(p_tenant tenantfair_partition,
@@ -747,6 +817,16 @@ CREATE FUNCTION tenantfair_begin_era()
     SET enable_seqscan=off
     SET jit=off
     SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_begin_walk(p_call tenantfair_call, p_queues text[], p_demand integer)
+    RETURNS tenantfair_call
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_call_row(p_call tenantfair_call, p_row tenantfair_claim_row)
+    RETURNS tenantfair_claim_row
+    LANGUAGE plpgsql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_caller_may(p_table regclass, p_rights text)
@@ -888,12 +968,15 @@ CREATE FUNCTION tenantfair_debounce()
     SET search_path=<schema>, pg_temp;
 
 
-CREATE FUNCTION tenantfair_divide_loans(p_lendable integer,
-        p_spent jsonb,
-        p_request tenantfair_request,
-        p_policy tenantfair_policy)
-    RETURNS TABLE(set_name text, loans integer, takers bigint[], passed bigint[])
-    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+CREATE FUNCTION tenantfair_divide_among_sets(p_call tenantfair_call,
+        p_sets tenantfair_set[],
+        p_lendable integer,
+        p_spent jsonb)
+    RETURNS TABLE(queue_set tenantfair_set,
+        loans integer,
+        takers tenantfair_visit[],
+        passed bigint[])
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_drop_nudges(p_after bigint)
@@ -919,14 +1002,13 @@ CREATE FUNCTION tenantfair_due_alarms(p_now timestamp with time zone,
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
-CREATE FUNCTION tenantfair_end_visits(p_plan tenantfair_plan,
-        p_picked tenantfair_picked,
-        p_is_filled boolean,
-        p_policy tenantfair_policy,
-        p_request tenantfair_request,
-        OUT denials text[],
-        OUT has_moved boolean)
-    RETURNS record
+CREATE FUNCTION tenantfair_end_set_walk(p_call tenantfair_call)
+    RETURNS tenantfair_call
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_end_walk(p_call tenantfair_call)
+    RETURNS tenantfair_call
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
@@ -1141,6 +1223,11 @@ CREATE FUNCTION tenantfair_insert_stage(p_batch tenantfair_batch,
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_inspection_rows(p_visits tenantfair_inspection[], p_row tenantfair_claim_row)
+    RETURNS SETOF tenantfair_claim_row
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_is_borrower(p_running integer, p_weight integer)
     RETURNS boolean
     LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
@@ -1213,25 +1300,32 @@ CREATE FUNCTION tenantfair_lap_end()
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_lap_margin()
+    RETURNS integer
+    LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_last_absorbed()
     RETURNS bigint
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY DEFINER
     SET search_path=<schema>, pg_temp;
 
 
-CREATE FUNCTION tenantfair_lease_extras(p_run_id uuid, OUT priority smallint, OUT trace_context text)
-    RETURNS record
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE STRICT SECURITY INVOKER
-    SET enable_seqscan=off;
-
-
-CREATE FUNCTION tenantfair_lease_runs(p_plan tenantfair_plan,
+CREATE FUNCTION tenantfair_lease_picks(p_call tenantfair_call,
+        p_plan tenantfair_plan,
         p_picked tenantfair_picked,
-        p_policy tenantfair_policy,
-        p_now timestamp with time zone,
-        p_queues text[],
-        p_call tenantfair_claim_row)
-    RETURNS SETOF tenantfair_claim_row
+        p_members text[])
+    RETURNS tenantfair_outcome[]
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_lend(p_call tenantfair_call, p_reserve integer)
+    RETURNS tenantfair_call
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_lend_in_sets(p_call tenantfair_call, p_sets tenantfair_set[], p_is_ahead boolean)
+    RETURNS tenantfair_call
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
@@ -1285,10 +1379,31 @@ CREATE FUNCTION tenantfair_longest_waiting(p_scope text, p_now timestamp with ti
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_make_picks(p_plan tenantfair_plan,
+        p_demand integer,
+        p_policy tenantfair_policy,
+        p_request tenantfair_request,
+        p_spare_runs jsonb,
+        OUT picked tenantfair_picked,
+        OUT spare_runs jsonb)
+    RETURNS record
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_mark_elsewhere(p_scope_keys text[], p_aliases text[])
     RETURNS void
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
     SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_max_grants()
+    RETURNS integer
+    LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_max_weight()
+    RETURNS integer
+    LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_may_change_eras()
@@ -1343,11 +1458,6 @@ CREATE FUNCTION tenantfair_next_claim_at(p_now timestamp with time zone, p_queue
     SET search_path=<schema>, pg_temp;
 
 
-CREATE FUNCTION tenantfair_next_in_queues(p_after bigint, p_queues text[])
-    RETURNS bigint
-    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
-
-
 CREATE FUNCTION tenantfair_next_nudged(p_after bigint, p_until bigint, p_queues text[], p_eras bigint[])
     RETURNS bigint
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
@@ -1378,6 +1488,13 @@ CREATE FUNCTION tenantfair_next_turn(p_parent text)
     SET jit=off;
 
 
+CREATE FUNCTION tenantfair_next_turns(p_call tenantfair_call,
+        OUT plan tenantfair_plan,
+        OUT borrowers tenantfair_visit[])
+    RETURNS record
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_nudge_turn(p_position bigint, p_scope text, p_queues jsonb)
     RETURNS void
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
@@ -1392,6 +1509,18 @@ CREATE FUNCTION tenantfair_nudged(p_after bigint, p_until bigint, p_queues text[
 CREATE FUNCTION tenantfair_nudged_queues(p_except jsonb)
     RETURNS text[]
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_only_counted(p_queue text)
+    RETURNS text
+    LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_outcome_rows(p_outcomes tenantfair_outcome[],
+        p_visits tenantfair_inspection[],
+        p_row tenantfair_claim_row)
+    RETURNS SETOF tenantfair_claim_row
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_outlook(p_scope text, p_now timestamp with time zone, p_own_work boolean DEFAULT false)
@@ -1488,14 +1617,6 @@ CREATE FUNCTION tenantfair_pending_fold()
     SET search_path=<schema>, pg_temp;
 
 
-CREATE FUNCTION tenantfair_pick_runs(p_plan tenantfair_plan,
-        p_demand integer,
-        p_policy tenantfair_policy,
-        p_request tenantfair_request)
-    RETURNS tenantfair_picked
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
-
-
 CREATE FUNCTION tenantfair_placement(p_scope_keys text[])
     RETURNS TABLE(scope_key text,
         moved_to text,
@@ -1512,23 +1633,6 @@ CREATE FUNCTION tenantfair_placement(p_scope_keys text[])
 CREATE FUNCTION tenantfair_places(p_member tenantfair_partition)
     RETURNS TABLE(line bigint, queue_sets text[], is_for_rest boolean, turn bigint)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
-
-
-CREATE FUNCTION tenantfair_plan_loans(p_demand integer,
-        p_limit integer,
-        p_excluded bigint[],
-        p_request tenantfair_request)
-    RETURNS tenantfair_plan
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
-
-
-CREATE FUNCTION tenantfair_plan_turns(p_cursor tenantfair_cursor,
-        p_demand integer,
-        p_limit integer,
-        p_share text,
-        p_request tenantfair_request)
-    RETURNS tenantfair_plan
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_policy_changed()
@@ -1650,6 +1754,16 @@ CREATE FUNCTION tenantfair_rate_is_well_formed(p_rate text, p_micros bigint, p_b
     LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_read_ring(p_call tenantfair_call,
+        p_after bigint,
+        p_until bigint,
+        p_limit integer,
+        OUT waiting tenantfair_visit[],
+        OUT borrowers tenantfair_visit[])
+    RETURNS record
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_recorded_ends(p_scope text)
     RETURNS bigint
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY DEFINER
@@ -1723,6 +1837,11 @@ CREATE FUNCTION tenantfair_rotate(p_members text[], p_queues text[])
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_run_call(p_call tenantfair_call)
+    RETURNS tenantfair_call
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_run_changed()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
@@ -1747,6 +1866,11 @@ CREATE FUNCTION tenantfair_run_inserted()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
     SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_run_sets(p_call tenantfair_call, p_is_ahead boolean)
+    RETURNS tenantfair_call
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_run_shape(p_tenant_id text,
@@ -1793,16 +1917,6 @@ CREATE FUNCTION tenantfair_save_cursor(p_cursor tenantfair_cursor, p_policy tid,
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
-CREATE FUNCTION tenantfair_scan(p_after bigint,
-        p_until bigint,
-        p_limit integer,
-        p_borrowers boolean,
-        p_share text,
-        p_request tenantfair_request)
-    RETURNS tenantfair_visit[]
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
-
-
 CREATE FUNCTION tenantfair_scarce_borrowers(p_queue text,
         p_lendable integer,
         p_request tenantfair_request,
@@ -1826,6 +1940,11 @@ CREATE FUNCTION tenantfair_serial_run_changed()
     SET enable_bitmapscan=off
     SET enable_seqscan=off
     SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_serve(p_call tenantfair_call, p_plan tenantfair_plan)
+    RETURNS tenantfair_call
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_set_aside(p_run_id uuid, p_due_at timestamp with time zone, p_work_class text)
@@ -1912,6 +2031,11 @@ CREATE FUNCTION tenantfair_take_key(p_run bigint)
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_take_turns(p_call tenantfair_call)
+    RETURNS tenantfair_call
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_tenant_candidates(p_tenant tenantfair_partition,
         p_partition tid,
         p_policy tenantfair_policy,
@@ -1940,14 +2064,6 @@ CREATE FUNCTION tenantfair_tenant_work(p_tenant tenantfair_partition,
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
-CREATE FUNCTION tenantfair_trace_rows(p_plan tenantfair_plan,
-        p_picked tenantfair_picked,
-        p_denials text[],
-        p_call tenantfair_claim_row)
-    RETURNS SETOF tenantfair_claim_row
-    LANGUAGE plpgsql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
-
-
 CREATE FUNCTION tenantfair_truncate_guard()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
@@ -1964,9 +2080,33 @@ CREATE FUNCTION tenantfair_turn_set(p_queue text, p_queues text[], p_policy tena
     LANGUAGE plpgsql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_untidy_nudges()
+    RETURNS integer
+    LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_untidy_positions()
     RETURNS bigint[]
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_unvisited(p_call tenantfair_call)
+    RETURNS tenantfair_visit[]
+    LANGUAGE plpgsql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_waits_in(p_position bigint,
+        p_sets text[],
+        p_queues text[],
+        p_limits jsonb,
+        p_spent jsonb)
+    RETURNS TABLE(name text)
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_wake(p_call tenantfair_call)
+    RETURNS tenantfair_call
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_wake_members(p_parent tenantfair_partition,
@@ -1977,33 +2117,9 @@ CREATE FUNCTION tenantfair_wake_members(p_parent tenantfair_partition,
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
-CREATE FUNCTION tenantfair_walk(p_request tenantfair_request,
-        p_reserve integer,
-        p_trace boolean,
-        p_policy tenantfair_policy,
-        p_policy_row tid,
-        p_call tenantfair_claim_row)
-    RETURNS SETOF tenantfair_claim_row
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
-
-
-CREATE FUNCTION tenantfair_walk_sets(p_request tenantfair_request,
-        p_reserve integer,
-        p_trace boolean,
-        p_policy tenantfair_policy,
-        p_call tenantfair_claim_row)
-    RETURNS SETOF tenantfair_claim_row
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
-
-
 CREATE FUNCTION tenantfair_with_queue(p_queues jsonb, p_queue text)
     RETURNS jsonb
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
-
-
-CREATE FUNCTION tenantfair_without_borrowers(p_visits tenantfair_visit[])
-    RETURNS tenantfair_visit[]
-    LANGUAGE plpgsql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_work(p_scope text,

@@ -11,6 +11,7 @@ from tenantfair.sql import manifest
 from tests.sql import writer
 from tests.sql.test_released_migrations import names_to_pin
 from tests.support.db.snapshot import dump
+from tests.support.releases import RETIRED_FUNCTIONS
 
 PACKAGE = Path(schema.__file__).parent
 FILES = list(PACKAGE.glob("sql/**/*.sql"))
@@ -53,6 +54,12 @@ def test_the_editable_files_create_the_functions_triggers_and_types_of_a_migrate
         cursor.execute(sql.pinned("\n".join(statements)))
 
     assert dump("default").splitlines() == migrated.splitlines()
+
+
+def test_no_editable_file_names_a_retired_function():
+    texts = "".join(path.read_text(encoding="utf-8") for path in FILES if path.parent != writer.HISTORY)
+
+    assert RETIRED_FUNCTIONS.isdisjoint(re.findall(r"\w+", texts))
 
 
 def test_a_file_is_named_after_its_first_function():

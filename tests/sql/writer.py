@@ -15,6 +15,7 @@ from typing import NamedTuple
 from tenantfair import sql
 from tenantfair.sql import manifest
 from tests.sql.test_released_migrations import MIGRATIONS, RELEASED, operations_of, statements_of
+from tests.support.releases import RETIRED_FUNCTIONS
 
 HISTORY = Path(sql.__file__).with_name("history")
 MARK = "Written by `make sql`; do not edit."
@@ -101,7 +102,7 @@ def left_by(script: str) -> Definitions:
 def steps(script: str, wanted: Definitions) -> dict[str, Step]:
     """Return the migrations, by name and in order, that turn what `script` installs into `wanted`."""
     installed = left_by(script)
-    if removed := installed.keys() - wanted.keys():
+    if removed := installed.keys() - wanted.keys() - {("function", name) for name in RETIRED_FUNCTIONS}:
         kind, name = min(removed)
         raise Refused(f"No file defines the {kind} {name} any more. {BY_HAND}")
     added, replaced = {}, Step([], [])

@@ -40,7 +40,7 @@ CREATE FUNCTION tenantfair_certify_note()
     SET jit = off
 AS $tenantfair_certify_note$
 DECLARE
-    -- The facts that tenantfair_walk publishes about the current call.
+    -- The facts that tenantfair_begin_walk publishes about the current call.
     c_claim CONSTANT text := nullif(current_setting('tenantfair.claim', true), '');
 BEGIN
     IF TG_RELID <> pg_catalog.to_regclass(TG_TABLE_NAME::text)::oid OR TG_TABLE_NAME::text <> ALL (ARRAY[

@@ -66,7 +66,7 @@ FROM (
         %(own)s::boolean AND NOT pg_try_advisory_xact_lock(
             8386095534873608192 | 'tenantfair_policy'::regclass::oid::bigint
         ) AS contended,
-        -- Read by tenantfair_walk_sets. The claim's arguments cannot change while the last release calls it.
+        -- Read by tenantfair_claim_queues.
         set_config('tenantfair.ahead', %(ahead)s::boolean::text, true) AS ahead,
         policy.*
     FROM (SELECT) AS always

@@ -1,5 +1,11 @@
 -- Claims for some queues (null: all), and keeps p_reserve of the demand from borrowers.
--- This is the entry point: it checks the arguments, takes the policy lock and starts tenantfair_walk.
+-- This is the entry point: it checks the arguments, takes the policy lock and runs the call.
+--
+-- Returns one `outcome` row for each leased or poisoned run, with p_trace one `inspection` row for each visit, and one
+-- `call` row; or, if the call is refused, one `error` row alone.
+--
+-- Lock order: the advisory lock, the policy row (held to the end of the transaction), partitions, runs. Partitions
+-- and runs are only taken SKIP LOCKED, and FOR NO KEY UPDATE, which does not conflict with a host's foreign keys.
 --
 -- If both times are null, it reads the clock once it has the lock, so that it sees the runs that were enqueued while it
 -- waited. Leases then expire after the policy's lease time.
@@ -28,10 +34,11 @@ AS $tenantfair_claim_queues$
 DECLARE
     c_timeout CONSTANT text := current_setting('lock_timeout');
     c_reads_clock CONSTANT boolean := p_now IS NULL AND p_expired_before IS NULL;
-    v_call    tenantfair_claim_row;
+    c_max_outcomes CONSTANT integer := 256;
     v_locked  record;
-    v_request tenantfair_request;
-    v_setting text;
+    v_call    tenantfair_call;
+    v_row     tenantfair_claim_row;
+    v_ignored text;
 BEGIN
     IF (
         (c_reads_clock OR isfinite(p_now) AND p_expired_before <= p_now)
@@ -52,40 +59,50 @@ BEGIN
     END IF;
 
     IF c_timeout = '0' OR c_timeout::interval > interval '250 milliseconds' THEN
-        v_setting := set_config('lock_timeout', '250ms', true);
+        v_ignored := set_config('lock_timeout', '250ms', true);
     END IF;
     v_locked := tenantfair_lock_policy();
-    v_call.call_token := gen_random_uuid();
-    v_call.transaction_id := pg_current_xact_id_if_assigned()::text::bigint;
-    v_call.demand := p_demand;
-    v_call.outcome_count := 0;
+    v_row.call_token := gen_random_uuid();
+    v_row.transaction_id := pg_current_xact_id_if_assigned()::text::bigint;
+    v_row.demand := p_demand;
     IF v_locked.refusal IS NULL THEN
         IF c_reads_clock THEN
             p_now := clock_timestamp();
             p_expired_before := p_now - make_interval(secs => (v_locked.policy).lease_seconds);
         END IF;
-        v_call.row_kind := 'call';
-        v_call.inspections := 0;
-        v_call.denials :=
-            '{"partition_lock_skip": 0, "empty_page": 0, "lock_miss": 0, "stale": 0, "cap_debt_denial": 0, "denied": 0}';
-        v_request := ROW(
-            p_now, tenantfair_cutoff((v_locked.policy).lease_recovery, p_expired_before), p_demand, p_max_attempts,
-            p_preference, p_queues
+        v_call.request := ROW(
+            p_now, tenantfair_cutoff((v_locked.policy).lease_recovery, p_expired_before), least(p_demand, c_max_outcomes),
+            p_max_attempts, p_preference, p_queues
         );
+        v_call.reserve := p_reserve;
+        v_call.policy := v_locked.policy;
+        v_call.policy_row := v_locked.version;
+        v_call.token := v_row.call_token;
+        v_call.snapshot := pg_current_snapshot()::text;
+        v_call.may_lend := (v_locked.policy).share = 'slots' AND NOT (v_locked.policy).paused;
+        v_call.has_more_alarms := true;
+        v_call.borrowers := '{}';
+        v_call.outcomes := '{}';
+        v_call.inspections := '{}';
         IF (v_locked.policy).queue_limits = '{}' OR NOT (v_locked.policy).queue_limits ?| p_queues THEN
-            RETURN QUERY
-            SELECT * FROM tenantfair_walk(v_request, p_reserve, p_trace, v_locked.policy, v_locked.version, v_call);
+            v_call := tenantfair_run_call(v_call);
         ELSE
-            RETURN QUERY SELECT * FROM tenantfair_walk_sets(v_request, p_reserve, p_trace, v_locked.policy, v_call);
+            -- Workers pass this in a setting, because earlier releases call this function with these arguments.
+            v_call := tenantfair_run_sets(v_call, (current_setting('tenantfair.ahead', true) = 'true') IS TRUE);
         END IF;
+        IF v_call.outcomes <> '{}' THEN
+            RETURN QUERY SELECT * FROM tenantfair_outcome_rows(v_call.outcomes, v_call.inspections, v_row);
+        END IF;
+        IF p_trace THEN
+            RETURN QUERY SELECT * FROM tenantfair_inspection_rows(v_call.inspections, v_row);
+        END IF;
+        RETURN NEXT tenantfair_call_row(v_call, v_row);
     ELSE
-        v_call.row_kind := 'error';
-        v_call.error_reason := v_locked.refusal;
-        v_call.disposition := v_locked.phase;
-        v_call.epoch_delta := 0;
-        RETURN NEXT v_call;
+        SELECT 'error', v_locked.refusal, v_locked.phase, 0, 0
+        INTO v_row.row_kind, v_row.error_reason, v_row.disposition, v_row.outcome_count, v_row.epoch_delta;
+        RETURN NEXT v_row;
     END IF;
-    v_setting := set_config('lock_timeout', c_timeout, true);
+    v_ignored := set_config('lock_timeout', c_timeout, true);
 END
 $tenantfair_claim_queues$;
 

@@ -14,6 +14,8 @@ CREATE OR REPLACE FUNCTION tenantfair_tenant_candidates(
     LANGUAGE plpgsql
     STABLE
 AS $tenantfair_tenant_candidates$
+DECLARE
+    c_oldest CONSTANT integer := 64;
 BEGIN
     RETURN QUERY
     WITH queued AS (
@@ -31,9 +33,9 @@ BEGIN
             NULL::integer AS room,
             row_number() OVER (ORDER BY run.eligible_at, run.id) AS place
         FROM (
-            (SELECT * FROM admitted WHERE work_class = 'admitted_ready' ORDER BY eligible_at, id LIMIT p_share + 64)
+            (SELECT * FROM admitted WHERE work_class = 'admitted_ready' ORDER BY eligible_at, id LIMIT p_share + c_oldest)
             UNION ALL
-            (SELECT * FROM admitted WHERE work_class = 'expired' ORDER BY eligible_at, id LIMIT p_share + 64)
+            (SELECT * FROM admitted WHERE work_class = 'expired' ORDER BY eligible_at, id LIMIT p_share + c_oldest)
         ) AS run
         UNION ALL
         SELECT id, version, work_class, eligible_at, is_poison, room, row_number() OVER () FROM queued

@@ -81,7 +81,7 @@ BEGIN
 END
 $tenantfair_group_candidates$;
 
--- Locks the first of a member's candidates that tenantfair_pick_runs could grant, and returns whether there is one.
+-- Locks the first of a member's candidates that tenantfair_make_picks could grant, and returns whether there is one.
 CREATE OR REPLACE FUNCTION tenantfair_lock_one(p_candidates tenantfair_candidate[])
     RETURNS boolean
     LANGUAGE plpgsql

@@ -1,4 +1,4 @@
--- The positions that a call parks before it lends, because it may never visit a borrower: those with 64 nudges, and
+-- The positions that a call parks before it lends, because it may never visit a borrower: those with too many nudges, and
 -- those with a nudge for a tenant that now takes its turn elsewhere and may be below its share.
 CREATE OR REPLACE FUNCTION tenantfair_untidy_positions()
     RETURNS bigint[]
@@ -14,11 +14,11 @@ BEGIN
             SELECT ARRAY (
                 SELECT scope_key FROM tenantfair_nudge
                 WHERE era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(era) = 0 AND ring_position = ring.ring_position
-                LIMIT 64
+                LIMIT tenantfair_untidy_nudges()
             )
             OFFSET 0
         ) AS named (scopes)
-        WHERE cardinality(named.scopes) = 64 OR EXISTS (
+        WHERE cardinality(named.scopes) = tenantfair_untidy_nudges() OR EXISTS (
             SELECT FROM (
                 SELECT named.scopes[1]
                 UNION ALL
@@ -33,7 +33,7 @@ END
 $tenantfair_untidy_positions$;
 
 -- Whether tenantfair_untidy_positions would surely find nothing, if p_borrowers are the whole walk. That is so if each
--- has fewer than 64 nudges, all its own. It reads only those nudges.
+-- has few nudges, all its own. It reads only those nudges.
 CREATE OR REPLACE FUNCTION tenantfair_are_tidy(p_borrowers tenantfair_visit[])
     RETURNS boolean
     LANGUAGE plpgsql
@@ -42,18 +42,17 @@ AS $tenantfair_are_tidy$
 DECLARE
     c_eras CONSTANT bigint[] := tenantfair_eras();
 BEGIN
-    -- A walk that passes over some borrowers has not read them all.
-    RETURN coalesce(current_setting('tenantfair.passed', true), '') = '' AND NOT EXISTS (
+    RETURN NOT EXISTS (
         SELECT FROM unnest(p_borrowers) AS borrower
         CROSS JOIN LATERAL (
             SELECT ARRAY (
                 SELECT scope_key FROM tenantfair_nudge
                 WHERE era = ANY (c_eras) AND num_nulls(era) = 0 AND ring_position = borrower.ring_position
-                LIMIT 64
+                LIMIT tenantfair_untidy_nudges()
             )
             OFFSET 0
         ) AS named (scopes)
-        WHERE borrower.partition IS NULL OR cardinality(named.scopes) = 64 OR borrower.scope_key <> ANY (named.scopes)
+        WHERE borrower.partition IS NULL OR cardinality(named.scopes) = tenantfair_untidy_nudges() OR borrower.scope_key <> ANY (named.scopes)
     );
 END
 $tenantfair_are_tidy$;

@@ -44,13 +44,7 @@ BEGIN
         own.ring_position, waits.name, part.weight::integer, part.lent_at, cardinality(own.sets),
         cardinality(array_positions(own.sets, waits.name)), cardinality(array_positions(own.sets, ''))
     FROM (TABLE busy UNION ALL TABLE idle) AS own
-    CROSS JOIN LATERAL (
-        SELECT DISTINCT name FROM tenantfair_nudge AS nudge CROSS JOIN unnest(p_sets) AS name
-        WHERE nudge.ring_position > 0 AND nudge.ring_position = own.ring_position AND CASE
-            WHEN name = '' AND NOT p_policy.queue_limits ? nudge.queue_name THEN nudge.queue_name = ANY (c_queues || ''::text)
-            ELSE nudge.queue_name IN (name, '')
-        END
-    ) AS waits
+    CROSS JOIN LATERAL (SELECT DISTINCT * FROM tenantfair_waits_in(own.ring_position, p_sets, p_request.queues, p_policy.queue_limits, NULL)) AS waits
     CROSS JOIN LATERAL (
         SELECT part.weight, part.lent_at FROM tenantfair_partition AS part
         WHERE part.scope_key = (SELECT place.scope_key FROM tenantfair_schedule AS place WHERE place.ring_position = own.ring_position)

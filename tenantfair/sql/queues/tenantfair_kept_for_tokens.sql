@@ -11,6 +11,9 @@ DECLARE
     v_queue text;
     v_kept  integer := 0;
 BEGIN
+    IF NOT p_policy.queue_limits @? '$.*.rate_micros' THEN
+        RETURN 0;
+    END IF;
     FOR v_queue IN
         SELECT name FROM tenantfair_sets(p_request, p_policy, p_lendable)
         WHERE room = 0 AND opens_at <= p_request.now + interval '1 minute' AND NOT p_policy.paused_queues ? name

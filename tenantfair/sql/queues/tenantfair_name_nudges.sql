@@ -5,7 +5,8 @@ CREATE OR REPLACE FUNCTION tenantfair_name_nudges(p_request tenantfair_request, 
     LANGUAGE plpgsql
 AS $tenantfair_name_nudges$
 DECLARE
-    c_positions CONSTANT bigint[] := ARRAY (SELECT ring_position FROM tenantfair_ring(0, tenantfair_lap_end(), '{}') LIMIT 64);
+    c_most      CONSTANT integer := 64;
+    c_positions CONSTANT bigint[] := ARRAY (SELECT ring_position FROM tenantfair_ring(0, tenantfair_lap_end(), '{}') LIMIT c_most);
 BEGIN
     IF c_positions <> '{}' THEN
         PERFORM tenantfair_park(c_positions, p_policy, p_request.now, p_request.expired_before);

@@ -12,6 +12,8 @@ CREATE OR REPLACE FUNCTION tenantfair_queue_outlook(p_queue text, p_now timestam
     SET enable_bitmapscan = off
     SET jit = off
 AS $tenantfair_queue_outlook$
+DECLARE
+    c_latest_finishes CONSTANT integer := 256;
 BEGIN
     RETURN QUERY
     SELECT
@@ -19,7 +21,7 @@ BEGIN
             SELECT latest.finished_at
             FROM (
                 SELECT finished_at, queue_name FROM tenantfair_run WHERE finished_at <= p_now
-                ORDER BY finished_at DESC LIMIT 256
+                ORDER BY finished_at DESC LIMIT c_latest_finishes
             ) AS latest
             WHERE latest.queue_name = p_queue
             LIMIT 1

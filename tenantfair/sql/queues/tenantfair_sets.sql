@@ -27,3 +27,6 @@ BEGIN
         nullif(own.name, '') COLLATE "C";
 END
 $tenantfair_sets$;
+
+-- A row of tenantfair_sets. `queues` are those of tenantfair_turn_set, and `key` is the set's entry in `queue_order`.
+CREATE TYPE tenantfair_set AS (name text, queues text[], key text, room integer, opens_at timestamptz, is_scarce boolean);

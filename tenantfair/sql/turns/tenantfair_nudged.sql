@@ -8,7 +8,7 @@ CREATE OR REPLACE FUNCTION tenantfair_nudged(p_after bigint, p_until bigint, p_q
     STABLE
 AS $tenantfair_nudged$
     WITH RECURSIVE walk (after, step, best, until, eras, queues) AS (
-        SELECT p_after, 0, NULL::bigint, p_until, p_eras, ''::text || p_queues
+        SELECT p_after, 0, NULL::bigint, p_until, p_eras, p_queues || ''::text
         UNION ALL
         SELECT
             CASE WHEN is_last THEN found.best ELSE after END,

@@ -7,7 +7,7 @@ AS $tenantfair_running$
 BEGIN
     RETURN CASE
         WHEN (SELECT true FROM tenantfair_partition WHERE group_key = p_scope ORDER BY member_turn DESC LIMIT 1)
-            THEN tenantfair_group_running(p_scope, p_request, 256)
+            THEN tenantfair_group_running(p_scope, p_request, tenantfair_max_weight())
         ELSE (SELECT count(*) FROM tenantfair_live_claims(p_scope, p_request))
     END;
 END
@@ -37,6 +37,6 @@ CREATE OR REPLACE FUNCTION tenantfair_live_claims(p_scope text, p_request tenant
 AS $tenantfair_live_claims$
     SELECT run.queue_name FROM tenantfair_run AS run
     WHERE run.scope_key = p_scope AND run.claim_token IS NOT NULL AND run.claimed_at >= p_request.expired_before
-        AND (p_request.queues IS NULL OR p_request.queues && ARRAY[run.queue_name::text, E'\t' || run.queue_name, ''])
+        AND (p_request.queues IS NULL OR p_request.queues && ARRAY[run.queue_name::text, tenantfair_only_counted(run.queue_name), ''])
     ORDER BY run.claimed_at DESC
 $tenantfair_live_claims$;

@@ -20,7 +20,7 @@ LOCK_CLASS = 7310
 # A claim loops until it is done; a transaction pauses at one gate at most this often.
 MOST_STOPS = 2
 
-CLAIM = ("lock_policy", "plan", "pick", "lock_member", "lock_run", "lease", "park")
+CLAIM = ("lock_policy", "plan", "plan_loans", "pick", "lock_member", "lock_run", "lease", "park")
 FOLD = ("new_partitions", "count", "new_partition", "nudge", "folded")
 
 GATE = f"""

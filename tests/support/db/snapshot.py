@@ -14,6 +14,7 @@ from pathlib import Path
 from django.db import connections
 
 from tenantfair.sql import manifest
+from tests.support.releases import RETIRED_FUNCTIONS
 
 ROOT = Path(__file__).parents[3]
 SNAPSHOT = ROOT / "tests/sql/schema.sql"
@@ -201,6 +202,8 @@ def _functions(rows: Callable[[str], list[tuple]]) -> list[str]:
         body,
         comment,
     ) in rows(FUNCTIONS):
+        if name in RETIRED_FUNCTIONS:
+            continue
         words = [
             f"LANGUAGE {language}",
             VOLATILITY[volatility],

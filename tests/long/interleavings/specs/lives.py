@@ -50,7 +50,7 @@ CASES = [
         {
             "A": settles("waiting", "r1", row=False),
             "B": signals("r1"),
-            "C": claims(only=("lock_policy", "plan", "pick")),
+            "C": claims(only=("lock_policy", "plan", "plan_loans", "pick")),
         },
         of(
             "accepted | told claimed | nothing | r1 queued",

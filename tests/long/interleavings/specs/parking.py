@@ -41,7 +41,7 @@ GROUP_AT_CAP = State(
 OUTSIDE = replace(GROUP_AT_CAP, options={"g": IN_G, "b": IN_G})
 
 # Three sessions have too many orders with every gate.
-SHORT = claims(only=("plan", "park"))
+SHORT = claims(only=("plan", "plan_loans", "park"))
 
 
 def writes(name: str, state: State, write: Operation, claim: Operation | None = None) -> Case:

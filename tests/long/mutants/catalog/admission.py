@@ -49,7 +49,7 @@ MUTANTS = (
     Mutant(
         "count-under-lock",
         "A visit holds the lock on its partition.",
-        SqlFunction("tenantfair_scan", "FOR NO KEY UPDATE SKIP LOCKED", ""),
+        SqlFunction("tenantfair_read_ring", "FOR NO KEY UPDATE SKIP LOCKED", ""),
         "claim/test_races.py::test_the_partition_is_locked_before_its_runs_are_counted",
     ),
     Mutant(
@@ -89,7 +89,7 @@ MUTANTS = (
     Mutant(
         "fifo-prefix",
         "A locked run at the head of the queue is not bypassed.",
-        SqlFunction("tenantfair_pick_runs", "v_run.partition = ANY (v_blocked)", "false"),
+        SqlFunction("tenantfair_make_picks", "v_run.partition = ANY (v_blocked)", "false"),
         "claim/test_cap.py::test_locked_head_is_never_bypassed",
     ),
     Mutant(
@@ -102,7 +102,7 @@ MUTANTS = (
         "recheck-changed",
         "A run that changed between the read and the lock is not granted.",
         SqlFunction(
-            "tenantfair_pick_runs",
+            "tenantfair_make_picks",
             "IF v_run.locked IS DISTINCT FROM v_run.version",
             "v_run.version := v_run.locked; IF v_run.locked IS NULL",
         ),
@@ -112,7 +112,7 @@ MUTANTS = (
         "recheck-renewed",
         "An expired claim that was renewed between the read and the lock is not taken over.",
         SqlFunction(
-            "tenantfair_pick_runs",
+            "tenantfair_make_picks",
             "IF v_run.locked IS DISTINCT FROM v_run.version",
             """
             IF v_run.work_class = 'expired' THEN v_run.version := v_run.locked; END IF;
@@ -135,7 +135,7 @@ MUTANTS = (
         "new-token",
         "A takeover replaces the claim token.",
         SqlFunction(
-            "tenantfair_lease_runs",
+            "tenantfair_lease_picks",
             "claim_token = CASE",
             "claim_token = CASE WHEN pick.work_class = 'expired' AND NOT pick.is_poison THEN run.claim_token",
         ),
@@ -161,7 +161,7 @@ MUTANTS = (
         "poison-attempts",
         "Each start counts as an attempt.",
         SqlFunction(
-            "tenantfair_lease_runs",
+            "tenantfair_lease_picks",
             "run.claim_attempts + (NOT pick.is_poison)::integer",
             "greatest(run.claim_attempts, 1)",
         ),
@@ -199,7 +199,7 @@ MUTANTS = (
         "epoch",
         "A grant of any size raises its tenant's epoch by one.",
         SqlFunction(
-            "tenantfair_lease_runs",
+            "tenantfair_lease_picks",
             "part.admission_epoch + 1",
             "part.admission_epoch + cardinality(p_picked.picks)",
         ),

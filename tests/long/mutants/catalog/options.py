@@ -6,7 +6,7 @@ MUTANTS = (
     Mutant(
         "weight",
         "A turn has as many starts as the tenant's weight.",
-        SqlFunction("tenantfair_plan_turns", "v_rounds * v_visit.weight", "v_rounds"),
+        SqlFunction("tenantfair_next_turns", "v_rounds * v_visit.weight", "v_rounds"),
         "claim/test_equal_starts.py::test_weight_three_against_one_splits_the_starts[8]",
     ),
     Mutant(
@@ -18,16 +18,14 @@ MUTANTS = (
     Mutant(
         "slots",
         "Where slots are shared, a tenant's live claims count against its share.",
-        SqlFunction("tenantfair_scan", "CASE WHEN p_share <> 'loans' THEN weight END", "weight"),
+        SqlFunction("tenantfair_read_ring", "CASE WHEN NOT c_is_exact THEN weight END", "weight"),
         "claim/test_slots.py::test_threads_go_to_the_fewest_running_per_weight",
     ),
     Mutant(
         "slots-before-loans",
         "Nothing is lent while a tenant below its share waits.",
         SqlFunction(
-            "tenantfair_without_borrowers",
-            "CONTINUE WHEN tenantfair_is_borrower(v_visit.running, v_visit.weight);",
-            "",
+            "tenantfair_read_ring", "IF tenantfair_is_borrower(v_visit.running, v_visit.weight)", "IF false"
         ),
         "claim/test_slots.py::test_nothing_is_lent_while_a_tenant_below_its_share_waits_beyond_the_scan_budget",
     ),
@@ -46,28 +44,30 @@ MUTANTS = (
     Mutant(
         "reserve",
         "The reserve is not lent after a turn.",
-        SqlFunction(
-            "tenantfair_walk", "tenantfair_plan_loans(v_demand - p_reserve", "tenantfair_plan_loans(v_demand"
-        ),
+        SqlFunction("tenantfair_lend", "p_call.demand_left - p_reserve", "p_call.demand_left"),
         "claim/test_slots.py::test_the_reserve_is_kept_from_borrowers_and_given_to_a_newcomer",
     ),
     Mutant(
         "reserve-among-borrowers",
         "The reserve is not lent by a claim that finds only borrowers.",
-        SqlFunction("tenantfair_walk", "v_borrowers, v_demand - p_reserve", "v_borrowers, v_demand"),
+        SqlFunction(
+            "tenantfair_run_call",
+            "p_call, p_call.reserve",
+            """p_call, CASE WHEN p_call.outcomes = '{}' THEN 0 ELSE p_call.reserve END""",
+        ),
         "claim/test_slots.py::test_the_reserve_is_kept_from_borrowers_and_given_to_a_newcomer",
     ),
     Mutant(
         "tidy-borrowers",
         "A call that lends first parks the borrowers whose nudges have piled up.",
-        SqlFunction("tenantfair_are_tidy", "OR cardinality(named.scopes) = 64", ""),
+        SqlFunction("tenantfair_are_tidy", "OR cardinality(named.scopes) = tenantfair_untidy_nudges()", ""),
         "claim/test_slots.py::test_a_borrowers_nudges_are_tidied_although_it_gets_no_visit",
     ),
     Mutant(
         "group-turn",
         "A group has one turn, however many members it has.",
         SqlFunction(
-            "tenantfair_scan",
+            "tenantfair_read_ring",
             "coalesce(part.weight, 1), coalesce(part.running, 0)",
             "greatest(part.weight, (SELECT count(*) FROM tenantfair_partition WHERE group_key = place.scope_key)),"
             " coalesce(part.running, 0)",
@@ -135,7 +135,7 @@ MUTANTS = (
     Mutant(
         "pause-domain",
         "No run starts while the domain is paused.",
-        SqlFunction("tenantfair_walk", "WHEN p_policy.paused", "WHEN false"),
+        SqlFunction("tenantfair_run_call", "IF (p_call.policy).paused", "IF false"),
         "claim/test_limits.py::test_nothing_starts_during_a_pause_and_everything_after_it[domain-queued]",
     ),
     Mutant(
@@ -160,9 +160,9 @@ MUTANTS = (
         "queue-cursor",
         "Each set of queues has a cursor of its own.",
         SqlFunction(
-            "tenantfair_walk",
-            "tenantfair_load_cursor(p_policy, p_request.queues)",
-            "tenantfair_load_cursor(p_policy, NULL)",
+            "tenantfair_begin_walk",
+            "tenantfair_load_cursor(p_call.policy, p_queues)",
+            "tenantfair_load_cursor(p_call.policy, NULL)",
         ),
         "claim/test_queues.py::test_workers_of_different_queues_that_alternate_starve_no_tenant",
     ),

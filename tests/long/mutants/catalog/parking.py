@@ -6,7 +6,7 @@ MUTANTS = (
     Mutant(
         "park",
         "A tenant that can be granted nothing leaves the walk.",
-        SqlFunction("tenantfair_end_visits", "IF v_parked IS NULL", "IF true"),
+        SqlFunction("tenantfair_serve", "IF v_parked IS NOT NULL", "IF false"),
         "claim/test_parking.py::test_the_grant_that_leaves_nothing_parks_the_tenant",
     ),
     Mutant(
@@ -198,8 +198,8 @@ MUTANTS = (
     Mutant(
         "kept-runs",
         "A walk lends no runs that an earlier one has read.",
-        SqlFunction("tenantfair_walk", "set_config('tenantfair.kept', '', true)", "NULL"),
-        "claim/test_old_snapshot.py::test_the_runs_that_a_turn_has_read_are_not_lent_by_a_later_call",
+        SqlFunction("tenantfair_begin_walk", "p_call.spare_runs := NULL;", ""),
+        "claim/test_queue_limits.py::test_the_runs_that_a_turn_has_read_are_not_granted_in_another_set",
     ),
     Mutant(
         "sweep-finds",
@@ -220,7 +220,7 @@ MUTANTS = (
     Mutant(
         "roster-cut",
         "A call that has cut a visit short is not exhausted.",
-        SqlFunction("tenantfair_walk", "v_done AND v_is_cut", "false"),
+        SqlFunction("tenantfair_serve", "'cut_short' = ANY (v_picked.misses)", "false"),
         "claim/test_roster.py::test_a_call_that_has_not_reached_every_member_is_not_exhausted",
     ),
     Mutant(

@@ -156,7 +156,7 @@ MUTANTS = (
     Mutant(
         "expiry-token",
         "A run that is claimed too late uses no token.",
-        SqlFunction("tenantfair_pick_runs", "IF v_run.is_late THEN", "IF false THEN"),
+        SqlFunction("tenantfair_make_picks", "IF v_run.is_late THEN", "IF false THEN"),
         "runs/upkeep/test_expiring.py::test_a_claim_that_comes_before_the_sweep_spends_no_token_and_is_certified[acme]",
     ),
     Mutant(

@@ -15,16 +15,16 @@ MUTANTS = (
         "equal-starts",
         "Equal tenants get equal starts, to within one.",
         SqlFunction(
-            "tenantfair_plan_turns",
-            "p_demand / (SELECT sum(visit.weight) FROM unnest(v_visits) AS visit)",
-            "p_demand",
+            "tenantfair_next_turns",
+            "p_call.demand_left / (SELECT sum(visit.weight) FROM unnest(v_visits) AS visit)",
+            "p_call.demand_left",
         ),
         "claim/test_equal_starts.py::test_equal_tenants_never_differ_by_more_than_one_start[8-3]",
     ),
     Mutant(
         "quantum",
         "A grant has at most eight runs while another tenant waits.",
-        SqlFunction("tenantfair_plan_turns", "THEN 8", "THEN 9"),
+        SqlFunction("tenantfair_next_turns", "THEN 8", "THEN 9"),
         "claim/test_visits.py::test_visit_grants_at_most_eight_while_another_tenant_waits",
     ),
     Mutant(
@@ -41,16 +41,14 @@ MUTANTS = (
         "scan-budget",
         "A call inspects no more positions than the policy's scan budget.",
         SqlFunction(
-            "tenantfair_walk",
-            "p_policy.scan_budget - v_call.inspections",
-            "p_policy.scan_budget + 1 - v_call.inspections",
+            "tenantfair_begin_walk", "(p_call.policy).scan_budget", "(p_call.policy).scan_budget + 1"
         ),
         "claim/test_ring.py::test_budget_is_the_policys",
     ),
     Mutant(
         "outcome-limit",
         "A call returns at most 256 outcomes.",
-        SqlFunction("tenantfair_walk", "least(p_request.demand, 256)", "least(p_request.demand, 257)"),
+        SqlFunction("tenantfair_claim_queues", "integer := 256", "integer := 257"),
         "claim/test_visits.py::test_call_has_at_most_256_outcomes[257]",
     ),
 )

@@ -7,20 +7,17 @@
 -- A queued run that is past its expiry is picked as `queued_late`, which costs no token. Its worker cancels it: to
 -- finish it here would lock the tenant's count.
 --
--- A turn that loans may follow also reads the runs for those, and keeps them for the next plan. The partition stays
--- locked, so they still fit the cap. They are kept in a setting, because the last release checks these arguments.
-CREATE OR REPLACE FUNCTION tenantfair_pick_runs(
-    p_plan tenantfair_plan, p_demand integer, p_policy tenantfair_policy, p_request tenantfair_request
+-- A turn that loans may follow also reads the runs for those, and returns them by tenant as `spare_runs`, for the next
+-- plan. The partition stays locked, so they still fit the cap.
+CREATE OR REPLACE FUNCTION tenantfair_make_picks(
+    p_plan tenantfair_plan, p_demand integer, p_policy tenantfair_policy, p_request tenantfair_request, p_spare_runs jsonb,
+    OUT picked tenantfair_picked, OUT spare_runs jsonb
 )
-    RETURNS tenantfair_picked
     LANGUAGE plpgsql
-AS $tenantfair_pick_runs$
+AS $tenantfair_make_picks$
 DECLARE
-    c_kept     CONSTANT jsonb := nullif(current_setting('tenantfair.kept', true), '')::jsonb;
-    v_kept     jsonb;
     v_spare    integer := 0;
     v_share    integer;
-    v_setting  text;
     -- A cursor is read row by row, so nothing is counted or locked once the demand is filled. Its nested loops keep
     -- the order of the visits and of each visit's candidates.
     tenantfair_candidates NO SCROLL CURSOR FOR
@@ -39,8 +36,8 @@ DECLARE
                 -- Null unless the tenant has only queued runs to start. One more than the share shows whether it is spent.
                 CASE
                     WHEN part.group_key IS NOT NULL THEN NULL
-                    WHEN jsonb_array_length(c_kept -> part.scope_key) > wanted.share THEN ARRAY (
-                        SELECT jsonb_populate_recordset(NULL::tenantfair_candidate, c_kept -> part.scope_key)
+                    WHEN jsonb_array_length(p_spare_runs -> part.scope_key) > wanted.share THEN ARRAY (
+                        SELECT jsonb_populate_recordset(NULL::tenantfair_candidate, p_spare_runs -> part.scope_key)
                     )
                     WHEN NOT EXISTS (SELECT FROM tenantfair_restartable(part.scope_key, p_request.now, p_request.expired_before))
                     THEN (
@@ -133,18 +130,15 @@ BEGIN
             -- Poison uses no slot, so the runs after it have more room than was read.
             v_has_poison := true;
         ELSIF cardinality(v_run.rest) > 0 AND v_granted[v_visit] = p_plan.shares[v_visit] AND NOT v_has_poison THEN
-            v_kept[(p_plan.visits[v_visit]).scope_key] := to_jsonb(v_run.rest);
+            spare_runs[(p_plan.visits[v_visit]).scope_key] := to_jsonb(v_run.rest);
         END IF;
     END LOOP;
-    IF coalesce(c_kept, v_kept) IS NOT NULL THEN
-        v_setting := set_config('tenantfair.kept', coalesce(v_kept::text, ''), true);
-    END IF;
-    RETURN ROW(
+    picked := ROW(
         v_picks, CASE cardinality(v_picks) WHEN p_demand THEN v_visit ELSE cardinality(p_plan.visits) END,
         v_granted, v_is_spent, v_misses, v_served
-    )::tenantfair_picked;
+    );
 END
-$tenantfair_pick_runs$;
+$tenantfair_make_picks$;
 
 -- A candidate that is locked, unchanged and granted.
 CREATE TYPE tenantfair_pick AS (

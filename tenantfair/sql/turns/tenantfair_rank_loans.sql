@@ -1,17 +1,5 @@
--- Reads the borrowers, and plans their loans. Loans do not move the cursor.
-CREATE OR REPLACE FUNCTION tenantfair_plan_loans(
-    p_demand integer, p_limit integer, p_excluded bigint[], p_request tenantfair_request
-)
-    RETURNS tenantfair_plan
-    LANGUAGE plpgsql
-AS $tenantfair_plan_loans$
-BEGIN
-    RETURN tenantfair_rank_loans(
-        tenantfair_scan(0, tenantfair_lap_end(), NULL, true, 'loans', p_request), p_demand, p_limit, p_excluded, p_request
-    );
-END
-$tenantfair_plan_loans$;
-
+-- Plans p_demand loans for at most p_limit of the borrowers. Loans do not move the cursor.
+--
 -- Each further start goes to the borrower with the fewest live claims per weight, and among equals to the one whose
 -- last loan is the oldest.
 CREATE OR REPLACE FUNCTION tenantfair_rank_loans(
@@ -26,13 +14,13 @@ DECLARE
     v_plan      tenantfair_plan;
 BEGIN
     FOR i IN 1..cardinality(v_borrowers) LOOP
-        CONTINUE WHEN (v_borrowers[i]).running <> 256;
+        CONTINUE WHEN (v_borrowers[i]).running <> tenantfair_max_weight();
         -- The count of a group has stopped here. The rest matters only if another borrower can get as far.
         v_borrower := v_borrowers[i];
         IF (SELECT group_key FROM tenantfair_partition WHERE scope_key = v_borrower.scope_key) IS NOT NULL AND EXISTS (
             SELECT FROM unnest(v_borrowers) AS other
             WHERE other.ring_position <> ALL (p_excluded || v_borrower.ring_position)
-                AND (other.running + p_demand) * v_borrower.weight > 256 * other.weight
+                AND (other.running + p_demand) * v_borrower.weight > tenantfair_max_weight() * other.weight
         ) THEN
             v_borrower.running := tenantfair_group_running(v_borrower.scope_key, p_request, NULL);
             v_borrowers[i] := v_borrower;

@@ -1,34 +1,30 @@
--- Locks the partitions of the positions in (p_after, p_until], and returns them in order. It stops after p_limit
--- positions that are no borrowers. With p_borrowers, it returns only the borrowers.
---
--- p_share is the policy's, or 'loans' where slots are shared and the call may lend. Only then is the count of a
--- borrower's live claims exact.
-CREATE OR REPLACE FUNCTION tenantfair_scan(
-    p_after bigint, p_until bigint, p_limit integer, p_borrowers boolean, p_share text, p_request tenantfair_request
+-- Locks the partitions of the walk's positions in (p_after, p_until], in order, until it has found p_limit that wait for
+-- a turn. The others are borrowers, which it adds to those of the call. It does not read a borrower again.
+CREATE OR REPLACE FUNCTION tenantfair_read_ring(
+    p_call tenantfair_call, p_after bigint, p_until bigint, p_limit integer,
+    OUT waiting tenantfair_visit[], OUT borrowers tenantfair_visit[]
 )
-    RETURNS tenantfair_visit[]
     LANGUAGE plpgsql
-AS $tenantfair_scan$
+AS $tenantfair_read_ring$
 DECLARE
-    v_queues text[] := p_request.queues;
-    -- The borrowers that tenantfair_walk_sets keeps from this walk.
-    c_passed CONSTANT bigint[] := nullif(current_setting('tenantfair.passed', true), '')::bigint[];
-    v_visit  tenantfair_visit;
-    v_visits tenantfair_visit[] := '{}';
-    v_others integer := 0;
+    c_walk     CONSTANT tenantfair_request := p_call.walk;
+    c_by_slots CONSTANT boolean := (p_call.policy).share = 'slots';
+    -- Only loans need the exact number of a borrower's live claims.
+    c_is_exact CONSTANT boolean := (p_call.request).demand > p_call.reserve;
+    v_queues   text[] := c_walk.queues;
+    v_skipped  bigint[] := p_call.passed;
+    v_visit    tenantfair_visit;
     c_positions NO SCROLL CURSOR FOR
         SELECT
             ring.ring_position, place.scope_key, part.partition,
             part.scope_key IS NULL AND place.scope_key IS NOT NULL,
             coalesce(part.weight, 1), coalesce(part.running, 0), part.lent_at,
-            -- Nudges pile up on a tenant that always has work, so a visit that finds 64 parks it. Before a loan,
-            -- tenantfair_untidy_positions has seen to that.
-            NOT p_borrowers AND part.scope_key IS NOT NULL AND NOT tenantfair_is_borrower(part.running, part.weight)
-            AND EXISTS (
+            -- Nudges pile up on a tenant that always has work, so a visit that finds too many parks it.
+            part.scope_key IS NOT NULL AND NOT tenantfair_is_borrower(part.running, part.weight) AND EXISTS (
                 SELECT FROM tenantfair_nudge AS nudge
                 WHERE nudge.era = ANY ((SELECT tenantfair_eras())::bigint[]) AND num_nulls(nudge.era) = 0
                     AND nudge.ring_position = ring.ring_position
-                OFFSET 63
+                OFFSET tenantfair_untidy_nudges() - 1
             )
         FROM tenantfair_ring(p_after, p_until, v_queues) AS ring
         LEFT JOIN LATERAL (
@@ -40,12 +36,11 @@ DECLARE
                 -- A tenant that has joined a group may still have nudges at its own position.
                 CASE WHEN (group_key <> scope_key) IS NOT TRUE THEN ctid END AS partition,
                 CASE
-                    WHEN p_share = 'starts' THEN NULL
-                    WHEN group_key IS NOT NULL THEN tenantfair_running(scope_key, p_request)
-                    -- A turn passes a borrower, however many claims it has.
+                    WHEN NOT c_by_slots THEN NULL
+                    WHEN group_key IS NOT NULL THEN tenantfair_running(scope_key, c_walk)
                     ELSE cardinality(ARRAY (
-                        SELECT true FROM tenantfair_live_claims(place.scope_key, p_request)
-                        LIMIT CASE WHEN p_share <> 'loans' THEN weight END
+                        SELECT true FROM tenantfair_live_claims(place.scope_key, c_walk)
+                        LIMIT CASE WHEN NOT c_is_exact THEN weight END
                     ))
                 END AS running
             -- Read backwards: behind an old snapshot, dead versions pile up before the newest.
@@ -53,35 +48,33 @@ DECLARE
             ORDER BY scope_key DESC LIMIT 1
             FOR NO KEY UPDATE SKIP LOCKED
         ) AS part ON true
-        WHERE CASE
-            WHEN (ring.ring_position = ANY (c_passed)) IS NOT TRUE THEN true
-            -- One of its runs may have ended since, and a tenant below its share is never passed.
-            WHEN p_share <> 'starts' THEN NOT tenantfair_is_borrower(part.running, part.weight)
-            ELSE part.weight > tenantfair_running(place.scope_key, ROW(NULL, p_request.expired_before, 1, 1, NULL, NULL))
-        END;
+        WHERE v_skipped = '{}' OR ring.ring_position NOT IN (SELECT unnest(v_skipped));
 BEGIN
     -- Gives the cursor a unique name, which none of the caller's cursors has.
     c_positions := NULL;
-    IF v_queues IS NULL AND tenantfair_queue_limits() <> '{}' THEN
+    IF v_queues IS NULL AND (p_call.policy).queue_limits <> '{}' THEN
         -- Tenants that wait only in limited queues are not on this walk.
-        v_queues := tenantfair_nudged_queues(tenantfair_queue_limits());
+        v_queues := tenantfair_nudged_queues((p_call.policy).queue_limits);
     END IF;
+    IF c_by_slots AND p_call.borrowers <> '{}' THEN
+        v_skipped := v_skipped || ARRAY (SELECT ring_position FROM unnest(p_call.borrowers));
+    END IF;
+    waiting := '{}';
+    borrowers := p_call.borrowers;
     -- Row by row, because each row that is read locks a partition.
     OPEN c_positions;
-    WHILE (v_others < p_limit) IS NOT FALSE LOOP
+    WHILE (cardinality(waiting) < p_limit) IS NOT FALSE LOOP
         FETCH c_positions INTO v_visit;
         EXIT WHEN NOT FOUND;
         IF tenantfair_is_borrower(v_visit.running, v_visit.weight) THEN
-            v_visits := v_visits || v_visit;
-        ELSIF NOT p_borrowers THEN
-            v_visits := v_visits || v_visit;
-            v_others := v_others + 1;
+            borrowers := borrowers || v_visit;
+        ELSE
+            waiting := waiting || v_visit;
         END IF;
     END LOOP;
     CLOSE c_positions;
-    RETURN v_visits;
 END
-$tenantfair_scan$;
+$tenantfair_read_ring$;
 
 -- A borrower has at least as many live claims as its weight. There are none unless slots are shared.
 CREATE OR REPLACE FUNCTION tenantfair_is_borrower(p_running integer, p_weight integer)

@@ -1,0 +1,1 @@
+DROP TYPE tenantfair_call, tenantfair_inspection, tenantfair_outcome, tenantfair_set;

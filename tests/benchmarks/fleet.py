@@ -201,5 +201,15 @@ def sizing(bench):
                 yield Row(f"{shape}, tasks of {seconds} s: starts a second", found.starts_a_second, measured)
 
 
+def full(bench):
+    """Turns for an empty queue, where claims are the limit: beside 100 busy tenants whose tasks take 1 s."""
+    commands, sides = bench.size(20), []
+    for released in (False, True):
+        with started(bench, commands, released=released, QUEUE_TURNS=["slow"]) as many:
+            sides.append([many.mails_beside(bench.size(100), 0.5, 1.5).starts_a_second])
+    what = f"{commands} commands with turns: starts a second"
+    yield ratio(what, sides[0], LAST_RELEASE, sides[1], "runs/s", at_least=1.3)
+
+
 def _row(what, figure, old, **target):
     return Row(what, figure, f"{figure:.3g}", f"{LAST_RELEASE}: {old:.3g}", **target)

@@ -11,7 +11,7 @@ from tests.benchmarks import ageing, logs, workers
 from tests.benchmarks.computing import computing
 from tests.benchmarks.fairness import THREADS
 from tests.benchmarks.figures import figures
-from tests.benchmarks.fleet import fleet, sizing
+from tests.benchmarks.fleet import fleet, full, sizing
 from tests.benchmarks.fleet_changes import changes
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.monitoring import by_task, lateness
@@ -24,6 +24,12 @@ CALLS = 20
 # How much slower than the last release a result may be. `noise` shows whether a machine is steady enough.
 NOISE = 0.1
 EVERY_OPTION = {"SHARE": "slots", "DEFAULT_RATE": "1000/s", "DEFAULT_BURST": 100, "QUEUE_CAPS": {"mail": 50}}
+QUEUE_OPTIONS = {
+    "no queue option": {},
+    "turns for their queue": {"QUEUE_TURNS": ["default"]},
+    "turns for an empty queue": {"QUEUE_TURNS": ["slow"]},
+    "a shared cap that is not reached": {"QUEUE_LIMITS": {"default": {"cap": 10_000}}},
+}
 
 
 def _time_row(what, new, old):
@@ -129,17 +135,20 @@ def backlog(bench):
 
 def busy(bench):
     """Each tenant has a backlog and two runs in progress, so all of them borrow."""
-    sizes, sides = (1, bench.size(100, least=2), bench.size(1000, least=3)), []
-    for tenants in sizes:
-        for client in bench.both(SHARE="slots"):
-            _with_backlog(client, tenants, 20 * tenants + 200).hold_runs(2 * tenants)
-            sides.append(partial(client.time_busy_claims, 10, 6))
-    times = bench.alternate(*sides, rounds=8, warm_up=False)
-    yield _time_row("a worker's claim beside 1 busy tenant", *times[:2])
-    for tenants, new, old, target in zip(sizes[1:], times[2::2], times[3::2], (2.5, None), strict=True):
-        what = f"a worker's claim among {tenants:,} busy tenants"
-        yield ratio(what, new, LAST_RELEASE, old, at_most=0.7)
-        yield ratio(what, new, "1 busy tenant", times[0], at_most=target)
+    sizes = (3, bench.size(100, least=4), bench.size(1000, least=5))
+    for name, settings in QUEUE_OPTIONS.items():
+        with bench.scope():
+            sides = []
+            for tenants in sizes:
+                for client in bench.both(SHARE="slots", **settings):
+                    _with_backlog(client, tenants, 20 * tenants + 400).hold_runs(2 * tenants)
+                    sides.append(partial(client.time_busy_claims, 10, 6))
+            times = bench.alternate(*sides, rounds=8, warm_up=False)
+        targets = (0.75, 0.45, 0.35) if settings else (1.05,) * 3
+        for tenants, new, old, target in zip(sizes, times[::2], times[1::2], targets, strict=True):
+            yield ratio(
+                f"a claim among {tenants:,} busy tenants, {name}", new, LAST_RELEASE, old, at_most=target
+            )
 
 
 def depth(bench):
@@ -389,6 +398,7 @@ _WORKERS = (
     reserve,
     fleet,
     sizing,
+    full,
     changes,
     connections,
     limits,

@@ -128,8 +128,9 @@ def test_no_pool_is_created_before_the_task_has_chosen_its_database(slot, pooled
     assert slot.run(task) == ["postgres"]
 
 
-def test_a_database_that_an_earlier_task_has_chosen_holds_up_no_run(slot):
-    connections.settings[ALIAS]["NAME"] = "postgres"
+@pytest.mark.parametrize("change", [{"NAME": "postgres"}, {"OPTIONS": {"dbname": "postgres"}}])
+def test_a_database_that_an_earlier_task_has_chosen_holds_up_no_run(slot, change):
+    connections.settings[ALIAS] |= change
 
     assert is_called(slot)
 
@@ -166,6 +167,28 @@ def test_a_task_that_points_the_alias_at_its_tenants_database_gets_that_one(slot
             connections.settings[ALIAS] = connections.settings[ALIAS] | {"NAME": "postgres"}
         else:
             connections[ALIAS].settings_dict["NAME"] = "postgres"
+        return sql("SELECT current_database()")
+
+    assert slot.run(task) == ["postgres"]
+
+
+def test_a_task_that_names_its_tenant_in_libpqs_environment_gets_a_new_session(slot, role, monkeypatch):
+    allow(role, -1)
+
+    def task():
+        monkeypatch.setenv("PGAPPNAME", "acme")
+        return [sessions(role), pid()]
+
+    reserved, used = slot.run(task)
+    assert (len(reserved), used in reserved) == (1, False)
+
+
+def test_a_task_that_changes_the_parameters_of_its_connection_gets_those(slot, role):
+    allow(role, -1)
+
+    def task():
+        params = connections[ALIAS].get_connection_params() | {"dbname": "postgres"}
+        connections[ALIAS].get_connection_params = lambda: params
         return sql("SELECT current_database()")
 
     assert slot.run(task) == ["postgres"]

@@ -18,21 +18,25 @@ from tenantfair.execution.sessions import reuse
 class ReservedSession:
     """A new, idle or pooled session for `connection`. Opening it raises what connecting would."""
 
-    def __init__(self, connection: Any) -> None:
-        self._target, self._pid = reuse.target_of(connection), os.getpid()
+    def __init__(self, connection: Any, *, spares_pool: bool) -> None:
+        self._pid, self._address = os.getpid(), reuse.address_of(connection.settings_dict)
+        self._params = connection.get_connection_params()
         # A new pool would keep the present settings, which the task may yet change. So only a place is held.
-        self._is_placeholder = reuse.is_pooled(connection) and not internals.has_pool(connection)
+        self._is_placeholder = reuse.is_pooled(connection) and (
+            spares_pool or not internals.has_pool(connection)
+        )
         self._pool = None if self._is_placeholder else connection.pool
-        params = connection.get_connection_params()
         with connection.wrap_database_errors:
             self._session = (
-                psycopg.connect(**params) if self._is_placeholder else connection.get_new_connection(params)
+                psycopg.connect(**self._params)
+                if self._is_placeholder
+                else connection.get_new_connection(self._params)
             )
 
-    def take(self, connection: Any) -> Any:
+    def take(self, connection: Any, params: dict[str, Any]) -> Any:
         """Return the session if it is the one that `connection` would open now. Otherwise release it."""
-        is_same = reuse.target_of(connection) == self._target and os.getpid() == self._pid
-        is_usable = not (self._is_placeholder or reuse.has_own_way_to_connect(type(connection)))
+        is_same = params == self._params and reuse.address_of(connection.settings_dict) == self._address
+        is_usable = os.getpid() == self._pid and not self._is_placeholder
         if is_same and is_usable and reuse.answers(self._session):
             return self._session
         self.release()

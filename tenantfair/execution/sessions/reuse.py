@@ -79,10 +79,11 @@ def target_of(connection: Any) -> str:
     return repr([connection.alias, *(connection.settings_dict[key] for key in keys)])
 
 
-def addresses() -> dict[str, list[object]]:
-    """Return the database and the role to which each alias points now."""
-    keys = ("NAME", "USER", "HOST", "PORT")
-    return {alias: list(map(each.get, keys)) for alias, each in connections.settings.copy().items()}
+def address_of(settings: dict[str, Any]) -> str:
+    """Return what decides the database and the role of an alias, including libpq's environment variables."""
+    options = {name: value for name, value in settings.get("OPTIONS", {}).items() if name != "pool"}
+    variables = sorted(each for each in os.environ.copy().items() if each[0].startswith("PG"))
+    return repr([*map(settings.get, ("NAME", "USER", "HOST", "PORT")), options, variables])
 
 
 def is_pooled(connection: Any) -> bool:

@@ -39,10 +39,10 @@ class SharingSessions(TaskSessions):
         for wrapper in self._wrappers:
             wrapper.watch()
 
-    def reserve(self, alias: str) -> None:
+    def reserve(self, alias: str, *, is_trial: bool) -> None:
         """Also note whether the server is full."""
         try:
-            super().reserve(alias)
+            super().reserve(alias, is_trial=is_trial)
         except Error:
             SharingSessions._full_until = time.monotonic() + _FULL_SECONDS
             raise

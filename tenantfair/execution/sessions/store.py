@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import psycopg
+from django.db import connections
 
 from tenantfair.execution.sessions import reuse
 from tenantfair.execution.sessions.reuse import Origin, Target
@@ -44,7 +45,9 @@ class IdleSessions:
 
     def __init__(self, *, keeps_unasked: bool = False) -> None:
         # Those from before any task could change them.
-        self.addresses = reuse.addresses()
+        self.addresses = {
+            alias: reuse.address_of(each) for alias, each in connections.settings.copy().items()
+        }
         self._targets: dict[str, Target] | None = {} if keeps_unasked else None
         # Whoever removes an entry owns its session. Tasks take no lock for that: they may be interrupted.
         self._idle: dict[_Idle, bool] = {}

@@ -62,14 +62,18 @@ class TaskSessions:
                 continue
             self._wrap(connection, settings)
 
-    def reserve(self, alias: str) -> None:
-        """Get the session with which the task will connect to `alias`, unless it is connected."""
-        if reuse.addresses()[alias] != self.store.addresses.get(alias):
-            return  # an earlier task has chosen that database, perhaps for another tenant
-        connection = connections[alias]
-        self._wrap(connection, connections.settings[alias])
-        if connection.vendor == "postgresql" and connection.connection is None:
-            self._reserved[connection] = ReservedSession(connection)
+    def reserve(self, alias: str, *, is_trial: bool) -> None:
+        """Get the session with which the task will connect to `alias`. A trial gives it back at once."""
+        connection, settings = connections[alias], connections.settings[alias]
+        if connection.vendor != "postgresql" or connection.connection is not None:
+            return
+        is_changed = reuse.address_of(settings) != self.store.addresses.get(alias)
+        if is_changed or reuse.has_own_way_to_connect(type(connection)):
+            return  # it may lead to the database of another tenant, which must not hold this one up
+        self._wrap(connection, settings)
+        self._reserved[connection] = ReservedSession(connection, spares_pool=is_trial)
+        if is_trial:
+            self.release_reserved()
 
     def release_reserved(self) -> None:
         """Give back the reserved sessions that the task has not used, and a turn that served only them."""
@@ -111,18 +115,18 @@ class TaskSessions:
             self._take_turn(self.lease, connection.alias)
         if reuse.is_pooled(connection):
             get = partial(connect, params)
-            return self._take_reserved(connection) or pools.get_patiently(connection.pool, get)
+            return self._take_reserved(connection, params) or pools.get_patiently(connection.pool, get)
         if connection in self.opened:  # the task has closed it in order to get a new session
-            return self._take_reserved(connection) or connect(params)
+            return self._take_reserved(connection, params) or connect(params)
         current = connections.settings.get(connection.alias, settings)
         if current is not settings and connection.settings_dict is settings:
             # The task has defined the alias anew, and cannot know that its connection object existed before.
             connection.settings_dict = current
             params = connection.get_connection_params()
-        return self._take_reserved(connection) or self.store.take(connection) or connect(params)
+        return self._take_reserved(connection, params) or self.store.take(connection) or connect(params)
 
-    def _take_reserved(self, connection: Any) -> Any:
-        return (reserved := self._reserved.pop(connection, None)) and reserved.take(connection)
+    def _take_reserved(self, connection: Any, params: dict[str, Any]) -> Any:
+        return (reserved := self._reserved.pop(connection, None)) and reserved.take(connection, params)
 
     def _take_back(self, connection: Any) -> None:
         try:
@@ -170,9 +174,7 @@ class Running:
         # The task's other threads, or the tasks that share a small pool, would miss a session that is held.
         is_trial = UNKNOWN_ALIAS in aliases or any(map(pools.small_pool_turns, aliases))
         for alias in aliases:
-            own.reserve(alias or DEFAULT_DB_ALIAS)
-            if is_trial:
-                own.release_reserved()
+            own.reserve(alias or DEFAULT_DB_ALIAS, is_trial=is_trial)
 
     def on_connect(self, connection: Any, **_: Any) -> None:
         """Note a new connection. It receives `connection_created` during `leftovers.watching()`."""

@@ -120,6 +120,26 @@ def test_the_session_and_the_turn_of_a_small_pool_stay_free_until_the_first_quer
         assert slot.run(lambda: [available(), len(pools.small_pool_turns(ALIAS).held)]) == [1, 0]
 
 
+def test_an_idle_session_of_a_small_pool_is_enough_on_a_full_server(slot, pooled, role):
+    with pools.fitted_to(2):
+        slot.run(pid)
+        until(available, "the pool has its session back")
+        allow(role, 1)
+
+        assert slot.run(pid)
+
+
+def test_a_task_that_defines_the_alias_anew_does_not_get_that_of_the_task_before(slot, role):
+    allow(role, -1)
+
+    def query(name):
+        connections.settings[ALIAS] = connections.settings[ALIAS] | {"NAME": name}
+        return sql("SELECT current_database()")[0]
+
+    names = ["postgres", connections.settings[ALIAS]["NAME"]] * 2
+    assert [slot.run(partial(query, name)) for name in names] == names
+
+
 def test_no_pool_is_created_before_the_task_has_chosen_its_database(slot, pooled):
     def task():
         connections[ALIAS].settings_dict["NAME"] = "postgres"

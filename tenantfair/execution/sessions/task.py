@@ -13,9 +13,11 @@ from typing import Any, Final
 import psycopg
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, Error, connections
+from django.db.utils import load_backend
 from django.utils.connection import ConnectionDoesNotExist
 
 from tenantfair.claim.records import Lease
+from tenantfair.db import internals
 from tenantfair.db.deadlines import shut_down
 from tenantfair.db.sqlstates import UNKNOWN_ALIAS
 from tenantfair.execution.control import CallControl
@@ -64,13 +66,20 @@ class TaskSessions:
 
     def reserve(self, alias: str, *, is_trial: bool) -> None:
         """Get the session with which the task will connect to `alias`. A trial gives it back at once."""
-        connection, settings = connections[alias], connections.settings[alias]
-        if connection.vendor != "postgresql" or connection.connection is not None:
+        settings = connections.settings[alias]
+        # Not `connections[alias]`: an object that is not wrapped would miss a new definition of the alias.
+        backend = load_backend(settings["ENGINE"]).DatabaseWrapper
+        if backend.vendor != "postgresql":
             return
         is_changed = reuse.address_of(settings) != self.store.addresses.get(alias)
-        if is_changed or reuse.has_own_way_to_connect(type(connection)):
+        if is_changed or reuse.has_own_way_to_connect(backend):
             return  # it may lead to the database of another tenant, which must not hold this one up
+        connection: Any = connections[alias]
         self._wrap(connection, settings)
+        has_pool = reuse.is_pooled(connection) and internals.has_pool(connection)
+        has_spare = has_pool and connection.pool.get_stats()["pool_available"]
+        if connection.connection is not None or (is_trial and has_spare):
+            return
         self._reserved[connection] = ReservedSession(connection, spares_pool=is_trial)
         if is_trial:
             self.release_reserved()

@@ -49,7 +49,7 @@ CREATE TYPE tenantfair_call AS (
     has_parked      boolean,
     is_cut          boolean,             -- there may be tenants or members that the walk has not seen
     has_read_all    boolean,             -- `borrowers` has all those on the walk, and is up to date
-    is_done         boolean,             -- the last step has left nobody waiting whom it could serve
+    is_done         boolean,             -- after turns: nobody waits for one; after loans: no budget stopped them
     -- Only with limited queues.
     queue_set       tenantfair_set,      -- that of the current walk
     has_changed     boolean,             -- a walk has visited or parked somebody

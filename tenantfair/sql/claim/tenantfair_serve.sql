@@ -72,10 +72,11 @@ BEGIN
     p_call.visits_left := p_call.visits_left - v_picked.visited;
     p_call.is_cut := p_call.is_cut OR ('cut_short' = ANY (v_picked.misses)) IS TRUE;
 
+    -- A grant may have made a new borrower or changed a count, and loans must not rank stale ones.
     p_call.has_read_all := v_is_last AND v_picked.picks IS NULL;
     p_call.is_done := p_call.has_read_all;
     IF v_is_last AND (p_call.policy).share = 'slots' AND v_picked.granted = p_plan.shares AND (p_call.cursor).turn_used = 0 THEN
-        -- Every tenant that waited is a borrower now, so another plan would be empty.
+        -- After turns, every tenant that waited is a borrower now. Loans set `is_done` anew.
         p_call.is_done := NOT EXISTS (SELECT FROM unnest(v_picked.picks) WHERE is_poison);
     END IF;
     IF NOT p_plan.is_loan THEN

@@ -125,7 +125,7 @@ BEGIN
     p_call := tenantfair_end_walk(p_call);
     IF p_call.disposition = 'budget' THEN
         p_call.has_more := true;
-        -- After this many visits, a tenant below its share may still be waiting.
+        -- A walk that has used up its grants or its scan budget may have left a tenant below its share waiting.
         p_call.may_lend := p_call.may_lend
             AND v_policy.scan_budget - p_call.visits_left < least(tenantfair_max_grants(), v_policy.scan_budget);
     END IF;
@@ -152,7 +152,7 @@ BEGIN
     SELECT stored AS policy, stored.ctid AS version INTO v_stored FROM tenantfair_policy AS stored
     WHERE stored.id >= 1 ORDER BY stored.id DESC LIMIT 1;
     IF v_stored.version <> p_call.policy_row AND pg_current_snapshot()::text <> p_call.snapshot THEN
-        -- A stored walk is a claim of its own to the bound, so the next one must see what others have committed.
+        -- The bound counts each walk that stores its cursor as one claim. So the next must see what others have committed.
         p_call.snapshot := pg_current_snapshot()::text;
         p_call.borrowers := '{}';
         p_call.is_tidy := false;
@@ -342,6 +342,7 @@ BEGIN
                 v_has_turns := v_has_turns OR v_read.waiting <> '{}';
             END LOOP;
         END IF;
+        -- Each walk narrows `borrowers` to its own. The whole list is put back after the round.
         v_borrowers := p_call.borrowers;
         v_snapshot := p_call.snapshot;
         EXIT WHEN v_borrowers = '{}';
@@ -544,6 +545,7 @@ BEGIN
             p_call, 0, CASE WHEN c_in_lap = 0 AND v_next_end <> c_cursor.lap_end THEN v_next_end ELSE c_after END, c_limit - c_in_lap
         );
         v_visits := v_visits || v_read.waiting;
+        -- The plan is whole if it has not reached the limit, and no position lies beyond this lap's end.
         v_is_whole := cardinality(v_visits) < c_limit AND (c_in_lap = 0 OR v_next_end - tenantfair_lap_margin() <= c_cursor.lap_end);
         IF v_is_whole AND (p_call.policy).share = 'starts' AND c_cursor.turn_used = 0 AND v_visits <> '{}' THEN
             v_rounds := greatest(1, least(
@@ -731,7 +733,7 @@ BEGIN
                 p_call, ARRAY[v_set.name], least(v_set.room, CASE WHEN v_scarce.has_rivals THEN 1 END, v_left - p_call.reserve)
             );
             p_call.passed := coalesce(v_scarce.passed, '{}');
-            p_call.policy.share := 'starts';
+            p_call.policy.share := 'starts';  -- for this walk only, whose end reads the policy again
             p_call := tenantfair_end_set_walk(tenantfair_take_turns(tenantfair_wake(p_call)));
             v_left := c_request.demand - cardinality(p_call.outcomes);
             CONTINUE WHEN v_left = 0 OR (p_call.queue_set).room = 0;
@@ -839,10 +841,11 @@ BEGIN
     p_call.visits_left := p_call.visits_left - v_picked.visited;
     p_call.is_cut := p_call.is_cut OR ('cut_short' = ANY (v_picked.misses)) IS TRUE;
 
+    -- A grant may have made a new borrower or changed a count, and loans must not rank stale ones.
     p_call.has_read_all := v_is_last AND v_picked.picks IS NULL;
     p_call.is_done := p_call.has_read_all;
     IF v_is_last AND (p_call.policy).share = 'slots' AND v_picked.granted = p_plan.shares AND (p_call.cursor).turn_used = 0 THEN
-        -- Every tenant that waited is a borrower now, so another plan would be empty.
+        -- After turns, every tenant that waited is a borrower now. Loans set `is_done` anew.
         p_call.is_done := NOT EXISTS (SELECT FROM unnest(v_picked.picks) WHERE is_poison);
     END IF;
     IF NOT p_plan.is_loan THEN
@@ -877,6 +880,7 @@ BEGIN
             p_call.is_done := true;
         ELSIF p_call.is_done AND (p_call.policy).share = 'slots' THEN
             -- Borrowers get no visit, so their nudges are tidied here. That can put another tenant on the walk.
+            -- An empty plan has just read every borrower, so it is enough to check those.
             p_call.is_tidy := p_call.is_tidy OR v_plan.shares IS NULL AND tenantfair_are_tidy(p_call.borrowers);
             EXIT WHEN p_call.is_tidy;
             v_untidy := tenantfair_untidy_positions();

@@ -13,7 +13,7 @@ BEGIN
     p_call := tenantfair_end_walk(p_call);
     IF p_call.disposition = 'budget' THEN
         p_call.has_more := true;
-        -- After this many visits, a tenant below its share may still be waiting.
+        -- A walk that has used up its grants or its scan budget may have left a tenant below its share waiting.
         p_call.may_lend := p_call.may_lend
             AND v_policy.scan_budget - p_call.visits_left < least(tenantfair_max_grants(), v_policy.scan_budget);
     END IF;
@@ -40,7 +40,7 @@ BEGIN
     SELECT stored AS policy, stored.ctid AS version INTO v_stored FROM tenantfair_policy AS stored
     WHERE stored.id >= 1 ORDER BY stored.id DESC LIMIT 1;
     IF v_stored.version <> p_call.policy_row AND pg_current_snapshot()::text <> p_call.snapshot THEN
-        -- A stored walk is a claim of its own to the bound, so the next one must see what others have committed.
+        -- The bound counts each walk that stores its cursor as one claim. So the next must see what others have committed.
         p_call.snapshot := pg_current_snapshot()::text;
         p_call.borrowers := '{}';
         p_call.is_tidy := false;

@@ -39,6 +39,7 @@ BEGIN
                 v_has_turns := v_has_turns OR v_read.waiting <> '{}';
             END LOOP;
         END IF;
+        -- Each walk narrows `borrowers` to its own. The whole list is put back after the round.
         v_borrowers := p_call.borrowers;
         v_snapshot := p_call.snapshot;
         EXIT WHEN v_borrowers = '{}';

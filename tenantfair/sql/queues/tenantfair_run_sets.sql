@@ -40,7 +40,7 @@ BEGIN
                 p_call, ARRAY[v_set.name], least(v_set.room, CASE WHEN v_scarce.has_rivals THEN 1 END, v_left - p_call.reserve)
             );
             p_call.passed := coalesce(v_scarce.passed, '{}');
-            p_call.policy.share := 'starts';
+            p_call.policy.share := 'starts';  -- for this walk only, whose end reads the policy again
             p_call := tenantfair_end_set_walk(tenantfair_take_turns(tenantfair_wake(p_call)));
             v_left := c_request.demand - cardinality(p_call.outcomes);
             CONTINUE WHEN v_left = 0 OR (p_call.queue_set).room = 0;

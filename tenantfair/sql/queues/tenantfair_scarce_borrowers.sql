@@ -35,6 +35,7 @@ BEGIN
     ),
     borrower AS (
         SELECT own.ring_position, p_lendable <= (
+            -- The threads that would raise each rival to this borrower's load per weight, and at least to its own weight.
             -- A rival with nothing running in its set wins a tie. It may be the borrower itself.
             SELECT coalesce(sum(rival.tenants * greatest(
                 0, (load.runs * rival.weight + own.weight - (NOT rival.is_left_out)::integer) / own.weight - rival.running,

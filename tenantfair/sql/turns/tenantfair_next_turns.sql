@@ -29,6 +29,7 @@ BEGIN
             p_call, 0, CASE WHEN c_in_lap = 0 AND v_next_end <> c_cursor.lap_end THEN v_next_end ELSE c_after END, c_limit - c_in_lap
         );
         v_visits := v_visits || v_read.waiting;
+        -- The plan is whole if it has not reached the limit, and no position lies beyond this lap's end.
         v_is_whole := cardinality(v_visits) < c_limit AND (c_in_lap = 0 OR v_next_end - tenantfair_lap_margin() <= c_cursor.lap_end);
         IF v_is_whole AND (p_call.policy).share = 'starts' AND c_cursor.turn_used = 0 AND v_visits <> '{}' THEN
             v_rounds := greatest(1, least(

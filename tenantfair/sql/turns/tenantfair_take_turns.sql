@@ -24,6 +24,7 @@ BEGIN
             p_call.is_done := true;
         ELSIF p_call.is_done AND (p_call.policy).share = 'slots' THEN
             -- Borrowers get no visit, so their nudges are tidied here. That can put another tenant on the walk.
+            -- An empty plan has just read every borrower, so it is enough to check those.
             p_call.is_tidy := p_call.is_tidy OR v_plan.shares IS NULL AND tenantfair_are_tidy(p_call.borrowers);
             EXIT WHEN p_call.is_tidy;
             v_untidy := tenantfair_untidy_positions();

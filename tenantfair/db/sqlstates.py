@@ -93,8 +93,10 @@ def is_refusal(error: BaseException) -> bool:
     return any(map(_is_refusal, driver_errors(error)))
 
 
-def last_refusal() -> Refusal:
-    """Return which aliases have refused this thread. Call it after an error that `is_refusal()`."""
+def refusal_of(error: BaseException) -> Refusal:
+    """Return which aliases have refused this thread, after an `error` that `is_refusal()`."""
+    if isinstance(error, Refusal):
+        return error
     used = django.db.connections.all(initialized_only=True)
     refused = [each.alias for each in used if each.connection is None and each.errors_occurred]
     return Refusal(*refused or [UNKNOWN_ALIAS])

@@ -96,7 +96,7 @@ class Attempt:
     def is_excused(self, error: BaseException) -> bool:
         """Return whether an outage explains `error`. The monitor is asked once, because it counts excuses."""
         if self._verdict is None or self._verdict[0] is not error:
-            sign = sqlstates.last_refusal() if sqlstates.is_refusal(error) else error
+            sign = sqlstates.refusal_of(error) if sqlstates.is_refusal(error) else error
             is_cut_off = self.monitor.control.is_cut_off and not isinstance(error, TaskTimeout)
             self._verdict = error, is_cut_off or self.monitor.excuses(sign)
         return self._verdict[1]

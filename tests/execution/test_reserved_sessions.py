@@ -2,6 +2,7 @@
 
 import os
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 from django.db import connections
@@ -28,6 +29,7 @@ def slot(role, configure, settings):  # noqa: F811
     configure(USER=role, PASSWORD=role, CONN_MAX_AGE=0)
     with one_slot() as slot:
         assert isinstance(slot.outcome(pid), Snoozed)
+        slot.rig.executor._idle._lasting_aliases.add(ALIAS)  # as after a task whose session was kept
         yield slot
 
 
@@ -106,11 +108,32 @@ def available():
     return connections[ALIAS].pool.get_stats()["pool_available"]
 
 
-def test_a_pool_gets_an_unused_session_back(slot, pooled):
-    slot.run(pid)
+def test_a_task_that_closes_the_pool_does_not_get_the_database_of_the_task_before(slot, pooled):
+    home = connections.settings[ALIAS]["NAME"]
 
-    assert slot.run(available) == 0
-    assert slot.run(pid)
+    def query(name):
+        with patch.dict(connections[ALIAS].settings_dict, NAME=name):
+            connections[ALIAS].close_pool()
+            return sql("SELECT current_database()")[0]
+
+    assert [slot.run(partial(query, name)) for name in ("postgres", home)] == ["postgres", home]
+
+
+def test_no_connection_object_exists_that_would_not_without_the_refusal(slot, role):
+    allow(role, -1)
+    slot.rig.executor._idle.forget(ALIAS)
+
+    assert slot.run(lambda: [each.alias for each in connections.all(initialized_only=True)]) == []
+
+
+def test_a_task_can_still_choose_the_time_zone_of_its_connection(slot, role):
+    allow(role, -1)
+
+    def task():
+        connections[ALIAS].settings_dict["TIME_ZONE"] = "Asia/Tokyo"
+        return sql("SELECT timestamptz '2020-01-01 00:00Z'")[0].isoformat()
+
+    assert slot.run(task) == "2020-01-01T09:00:00+09:00"
 
 
 def test_the_session_and_the_turn_of_a_small_pool_stay_free_until_the_first_query(slot, pooled):

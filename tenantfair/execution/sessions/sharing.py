@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import ClassVar, Final
 
-from django.db import Error
+import psycopg
 
 from tenantfair.claim.records import Lease
 from tenantfair.execution.sessions.task import TaskSessions
@@ -43,7 +43,7 @@ class SharingSessions(TaskSessions):
         """Also note whether the server is full."""
         try:
             super().reserve(alias, is_trial=is_trial)
-        except Error:
+        except psycopg.Error:
             SharingSessions._full_until = time.monotonic() + _FULL_SECONDS
             raise
         self.has_reserved = True

@@ -13,18 +13,16 @@ from typing import Any, Final
 import psycopg
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, Error, connections
-from django.db.utils import load_backend
 from django.utils.connection import ConnectionDoesNotExist
 
 from tenantfair.claim.records import Lease
-from tenantfair.db import internals
+from tenantfair.db import sqlstates
 from tenantfair.db.deadlines import shut_down
-from tenantfair.db.sqlstates import UNKNOWN_ALIAS
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import has_running_loop
 from tenantfair.execution.sessions import pools, reuse
 from tenantfair.execution.sessions.queries import cancel_queries, is_busy
-from tenantfair.execution.sessions.reserved import ReservedSession
+from tenantfair.execution.sessions.reserved import ReservedSession, try_pool
 from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.transactions import in_transaction, log_left_open
 from tenantfair.execution.sessions.turns import Turn, Turns
@@ -62,26 +60,30 @@ class TaskSessions:
             ):  # it is gone, or lacks its driver
                 self.store.forget(alias)
                 continue
-            self._wrap(connection, settings)
+            if connection.vendor == "postgresql":
+                self._wrappers.append(wrapper := Wrapper.of(connection))
+                wrapper.open_session = partial(self._open_session, connection, settings)
 
     def reserve(self, alias: str, *, is_trial: bool) -> None:
         """Get the session with which the task will connect to `alias`. A trial gives it back at once."""
         settings = connections.settings[alias]
-        # Not `connections[alias]`: an object that is not wrapped would miss a new definition of the alias.
-        backend = load_backend(settings["ENGINE"]).DatabaseWrapper
-        if backend.vendor != "postgresql":
+        if any(each.alias == alias and each.connection for each in connections.all(initialized_only=True)):
             return
-        is_changed = reuse.address_of(settings) != self.store.addresses.get(alias)
-        if is_changed or reuse.has_own_way_to_connect(backend):
-            return  # it may lead to the database of another tenant, which must not hold this one up
-        connection: Any = connections[alias]
-        self._wrap(connection, settings)
-        has_pool = reuse.is_pooled(connection) and internals.has_pool(connection)
-        has_spare = has_pool and connection.pool.get_stats()["pool_available"]
-        if connection.connection is not None or (is_trial and has_spare):
+        # It may lead to the database of another tenant, which must not hold this one up.
+        if reuse.address_of(settings) != self.store.addresses.get(alias):
             return
-        self._reserved[connection] = ReservedSession(connection, spares_pool=is_trial)
-        if is_trial:
+        # Not `connections[alias]`: an object from before the call would miss a new definition of the alias.
+        spare: Any = connections.create_connection(alias)
+        if spare.vendor != "postgresql" or reuse.has_own_way_to_connect(type(spare)):
+            return
+        if reuse.is_pooled(spare):
+            try_pool(spare)
+            return
+        # Only a wrapped connection can take the session over.
+        own = next((each.connection for each in self._wrappers if each.connection.alias == alias), spare)
+        connect = partial(self._open_session, spare, settings, spare.get_new_connection)
+        self._reserved[own] = ReservedSession(spare, connect)
+        if is_trial or own is spare:
             self.release_reserved()
 
     def release_reserved(self) -> None:
@@ -90,11 +92,6 @@ class TaskSessions:
             self._reserved.popitem()[1].release()
         if not self.opened:
             self._end_turn()
-
-    def _wrap(self, connection: Any, settings: dict[str, Any]) -> None:
-        if connection.vendor == "postgresql" and (wrapper := Wrapper.of(connection)) not in self._wrappers:
-            self._wrappers.append(wrapper)
-            wrapper.open_session = partial(self._open_session, connection, settings)
 
     def close(self) -> None:
         """Discard this thread's connections, keep the sessions that may serve again, and end its turn."""
@@ -123,8 +120,7 @@ class TaskSessions:
         if self.lease is not None:
             self._take_turn(self.lease, connection.alias)
         if reuse.is_pooled(connection):
-            get = partial(connect, params)
-            return self._take_reserved(connection, params) or pools.get_patiently(connection.pool, get)
+            return pools.get_patiently(connection.pool, partial(connect, params))
         if connection in self.opened:  # the task has closed it in order to get a new session
             return self._take_reserved(connection, params) or connect(params)
         current = connections.settings.get(connection.alias, settings)
@@ -180,10 +176,14 @@ class Running:
         """Get sessions for this thread's task."""
         if (own := self.by_thread.get(threading.get_ident())) is None:
             return
-        # The task's other threads, or the tasks that share a small pool, would miss a session that is held.
-        is_trial = UNKNOWN_ALIAS in aliases or any(map(pools.small_pool_turns, aliases))
         for alias in aliases:
-            own.reserve(alias or DEFAULT_DB_ALIAS, is_trial=is_trial)
+            try:
+                # A thread of the task would miss a session that is held.
+                own.reserve(alias or DEFAULT_DB_ALIAS, is_trial=sqlstates.UNKNOWN_ALIAS in aliases)
+            except psycopg.Error as error:
+                if sqlstates.is_refusal(error):
+                    raise sqlstates.Refusal(alias) from error
+                raise
 
     def on_connect(self, connection: Any, **_: Any) -> None:
         """Note a new connection. It receives `connection_created` during `leftovers.watching()`."""

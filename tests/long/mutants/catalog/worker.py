@@ -204,8 +204,8 @@ MUTANTS = (
         "A task that points an alias at its tenant's database does not get the session that was reserved.",
         PythonFunction(
             "tenantfair.execution.sessions.reserved.ReservedSession.take",
-            "is_same and is_usable",
-            "is_usable",
+            "if is_same and",
+            "if",
         ),
         "execution/test_reserved_sessions.py::test_a_task_that_points_the_alias_at_its_tenants_database_gets_that_one",
     ),

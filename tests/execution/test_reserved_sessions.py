@@ -9,6 +9,7 @@ from django.db import connections
 from django.db.backends.signals import connection_created
 
 from tenantfair.execution.sessions import pools
+from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.runs import Completed, Snoozed
 from tenantfair.worker.connections import shortages
 from tests.execution.steps import async_step, lease_for, one_slot, step
@@ -235,6 +236,40 @@ def test_a_task_that_changes_the_parameters_of_its_connection_gets_those(slot, r
         return sql("SELECT current_database()")
 
     assert slot.run(task) == ["postgres"]
+
+
+@pytest.mark.parametrize("how", ["anew", "environment"])
+def test_another_tasks_switch_during_the_reservation_does_not_reach_this_one(slot, role, monkeypatch, how):
+    allow(role, -1)
+    home, open_session = connections.settings[ALIAS], TaskSessions._open_session
+    switch = {
+        "anew": patch.dict(connections.settings, {ALIAS: home | {"NAME": "postgres"}}),
+        "environment": patch.dict(os.environ, PGAPPNAME="acme"),
+    }[how]
+    pending = [switch]
+
+    def after_a_switch(*arguments):
+        while pending:
+            pending.pop().start()
+        return open_session(*arguments)
+
+    def task():
+        switch.stop()
+        return sql("SELECT current_database(), current_setting('application_name') = 'acme'")
+
+    monkeypatch.setattr(TaskSessions, "_open_session", after_a_switch)
+
+    assert slot.run(task) == [home["NAME"], False]
+
+
+@pytest.mark.slow
+def test_a_trial_leaves_the_last_free_place_to_the_task(slot, role):
+    allow(role, 1)
+
+    for _ in range(20):
+        slot.rig.executor._idle.forget(ALIAS)
+        until(lambda: sessions(role) == [], "the last task's session ends")
+        assert slot.run(pid)
 
 
 def test_the_receivers_of_a_new_connection_are_called_at_the_first_query(slot, role, request):

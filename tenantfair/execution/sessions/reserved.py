@@ -7,13 +7,17 @@ alias at its tenant's database, or set what a receiver of `connection_created` r
 from __future__ import annotations
 
 import os
+import socket
 from collections.abc import Callable
-from typing import Any
+from contextlib import closing, suppress
+from typing import Any, Final
 
 import psycopg
 
 from tenantfair.db import internals
 from tenantfair.execution.sessions import pools, reuse
+
+_CLOSING_SECONDS: Final = 1.0
 
 
 class ReservedSession:
@@ -24,12 +28,16 @@ class ReservedSession:
         self._params = spare.get_connection_params()
         self._session = connect(self._params)
         self._isolation_level = spare.isolation_level
+        # Another task may have changed libpq's environment while this one waited for its turn.
+        self._is_certain = reuse.address_of(spare.settings_dict) == self._address
 
     def take(self, connection: Any, params: dict[str, Any]) -> Any:
         """Return the session if it is the one that `connection` would open now. Otherwise release it."""
         is_same = params == self._params and reuse.address_of(connection.settings_dict) == self._address
-        if is_same and os.getpid() == self._pid and reuse.answers(self._session):
+        if is_same and self._is_certain and os.getpid() == self._pid and reuse.answers(self._session):
             connection.isolation_level = self._isolation_level
+            if origin := reuse.origin_of(self._session):
+                connection.close_at = origin.close_at
             return self._session
         self.release()
         return None
@@ -37,7 +45,7 @@ class ReservedSession:
     def release(self) -> None:
         """Close the session. A process that the task has forked leaves it alone."""
         if os.getpid() == self._pid:
-            self._session.close()
+            _close(self._session)
 
 
 def try_pool(spare: Any) -> None:
@@ -48,7 +56,20 @@ def try_pool(spare: Any) -> None:
     pool = spare.pool if internals.has_pool(spare) else None
     if pool and pool.get_stats()["pool_available"]:
         return
-    psycopg.connect(**spare.get_connection_params()).close()
+    _close(psycopg.connect(**spare.get_connection_params()))
     # After a refusal, a pool waits before it connects again. A small one may instead be in use.
     if pool and not pools.small_pool_turns(spare.alias):
         pool.putconn(pools.get_patiently(pool, pool.getconn))
+
+
+def _close(session: psycopg.Connection[Any]) -> None:
+    """Close a session, and wait until the server no longer counts it. The task may need its place at once."""
+    with (
+        closing(session),
+        suppress(OSError, psycopg.Error),
+        socket.socket(fileno=os.dup(session.fileno())) as watched,
+    ):
+        session.close()
+        watched.settimeout(_CLOSING_SECONDS)
+        while watched.recv(1024):
+            pass

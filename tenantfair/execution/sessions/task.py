@@ -66,7 +66,9 @@ class TaskSessions:
 
     def reserve(self, alias: str, *, is_trial: bool) -> None:
         """Get the session with which the task will connect to `alias`. A trial gives it back at once."""
-        settings = connections.settings[alias]
+        shared = connections.settings[alias]
+        # A copy, because other tasks may point the alias elsewhere at any moment.
+        settings = {**shared, "OPTIONS": {**shared["OPTIONS"]}}
         if any(each.alias == alias and each.connection for each in connections.all(initialized_only=True)):
             return
         # It may lead to the database of another tenant, which must not hold this one up.
@@ -74,6 +76,7 @@ class TaskSessions:
             return
         # Not `connections[alias]`: an object from before the call would miss a new definition of the alias.
         spare: Any = connections.create_connection(alias)
+        spare.settings_dict = settings
         if spare.vendor != "postgresql" or reuse.has_own_way_to_connect(type(spare)):
             return
         if reuse.is_pooled(spare):
@@ -81,17 +84,17 @@ class TaskSessions:
             return
         # Only a wrapped connection can take the session over.
         own = next((each.connection for each in self._wrappers if each.connection.alias == alias), spare)
-        connect = partial(self._open_session, spare, settings, spare.get_new_connection)
+        connect = partial(self._open_session, spare, shared, spare.get_new_connection)
         self._reserved[own] = ReservedSession(spare, connect)
         if is_trial or own is spare:
-            self.release_reserved()
+            self._reserved.pop(own).release()
+            if not (self._reserved or self.opened):
+                self._end_turn()
 
     def release_reserved(self) -> None:
-        """Give back the reserved sessions that the task has not used, and a turn that served only them."""
+        """Give back the reserved sessions that the task has not used."""
         while self._reserved:
             self._reserved.popitem()[1].release()
-        if not self.opened:
-            self._end_turn()
 
     def close(self) -> None:
         """Discard this thread's connections, keep the sessions that may serve again, and end its turn."""

@@ -117,9 +117,9 @@ def discard_pool(connection: Any, wait_seconds: float = 0) -> None:
         pool.close(timeout=wait_seconds)
 
 
-def has_pool(connection: Any) -> bool:
-    """Return whether `connection`'s alias is known to have a pool. Reading `pool` would create one."""
-    return connection.alias in getattr(connection, "_connection_pools", ())
+def existing_pool(connection: Any) -> Any:
+    """Return the pool of `connection`'s alias, or None if none is known. Reading `pool` would create one."""
+    return getattr(connection, "_connection_pools", {}).get(connection.alias)
 
 
 def limit_pool_wait(connection: Any, seconds: float) -> bool:

@@ -53,7 +53,7 @@ def try_pool(spare: Any) -> None:
 
     It neither creates the pool nor keeps a session of it, because the task may yet replace the pool.
     """
-    pool = spare.pool if internals.has_pool(spare) else None
+    pool = internals.existing_pool(spare)
     if pool and pool.get_stats()["pool_available"]:
         return
     _close(psycopg.connect(**spare.get_connection_params()))
@@ -67,7 +67,7 @@ def _close(session: psycopg.Connection[Any]) -> None:
     with (
         closing(session),
         suppress(OSError, psycopg.Error),
-        socket.socket(fileno=os.dup(session.fileno())) as watched,
+        socket.fromfd(session.fileno(), socket.AF_INET, socket.SOCK_STREAM) as watched,
     ):
         session.close()
         watched.settimeout(_CLOSING_SECONDS)

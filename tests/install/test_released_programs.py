@@ -68,4 +68,5 @@ def test_the_records_that_0_6_0_has_cached_still_load(tmp_path):
         *(runs.RunView, runs.Status, runs.BatchView, runs.Explanation),
         *(runs.BulkResult, runs.PruneResult, runs.RemovalResult, runs.Settlement),
     ]
-    assert repr(records) == shown
+    later_fields = ", waits_for=None, waiting_sessions=None, lock_holder=None"
+    assert repr(records).replace(later_fields, "") == shown

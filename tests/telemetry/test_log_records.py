@@ -22,6 +22,7 @@ from tenantfair.execution.control import CallControl
 from tenantfair.execution.sessions.turns import Turn, Turns
 from tenantfair.models import Run
 from tenantfair.runs.attempts import isolating
+from tenantfair.worker import Worker
 from tenantfair.worker.loop.host import Host
 from tenantfair.worker.loop.spares import Spares
 from tenantfair.worker.loop.stalls import Guest
@@ -142,6 +143,11 @@ def run_timed_out(monkeypatch: pytest.MonkeyPatch) -> None:
     Timeouts(context, Completer(context))._ask(hold(context, claimed_lease(tenant_id=TENANT)))
 
 
+def run_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+    context = worker_context(worker_id=WORKER)
+    Worker(worker_id=WORKER)._log_cut_off(hold(context, claimed_lease(tenant_id=TENANT)))
+
+
 def task_stuck(monkeypatch: pytest.MonkeyPatch) -> None:
     context = worker_context(worker_id=WORKER, owns_process=True)
     monkeypatch.setattr(context.marks, "add", lambda *_: None)
@@ -207,6 +213,7 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
         run_settled,
         fence_lost,
         run_timed_out,
+        run_cut_off,
         task_stuck,
         process_damaged,
         mark_failed,

@@ -9,8 +9,8 @@ from tests.long.celery.differential.drawing import draw
 from tests.long.celery.differential.test_differential import Side
 from tests.support.redis_server import private_redis
 
-# WORKFLOWS=200:250 tries other seeds. A few differ by Celery's fault: on Redis, a chord gets only a part of
-# the results if a member replaces itself by a chord whose body ends in a group.
+# WORKFLOWS=200:250 tries other seeds. A few differ by Celery's fault: on Redis, results get lost or steps
+# run twice if a task replaces itself by a chord whose body ends in a group.
 SEEDS = range(*map(int, os.environ.get("WORKFLOWS", "0:50").split(":")))
 
 

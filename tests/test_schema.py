@@ -253,8 +253,9 @@ def test_the_shape_is_that_of_the_schema_that_the_search_path_finds_first(alias:
 
 def test_the_installed_bodies_are_those_of_the_shipped_files(alias: str) -> None:
     shipped = {name: function.body for name, function in manifest.functions().items()}
+    installed = schema.function_sources(Database(alias))
 
-    assert schema.function_sources(Database(alias)).items() >= shipped.items()
+    assert {name: body for name, body in installed.items() if name not in RETIRED_FUNCTIONS} == shipped
 
 
 @pytest.mark.slow

@@ -32,7 +32,9 @@ def assert_people_are_told(situation, client):
     text = " ".join(f"{line.headline} {line.detail} {line.cause}" for line in banner)
     assert [word for word in words if word not in text] == []
     assert [word for word in _ONLY_IF_RIGHT if word in text and word not in words] == []
-    assert all(client.get(line.url).status_code == 200 for line in banner if line.url)
+    # No page of the admin shows a lock or a standby, so only their lines have no link.
+    linked = [line for line in banner if not line.headline.endswith(("for a lock.", "standby."))]
+    assert all(line.url and client.get(line.url).status_code == 200 for line in linked)
 
     assert "acme" not in health()[-1]
     is_named = "acme" in health("--show-tenants")[-1]

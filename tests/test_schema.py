@@ -17,9 +17,9 @@ from tenantfair.sql import manifest
 from tenantfair.testing import drain
 from tests.support import tasks
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
+from tests.support.db.retired import RETIRED_FUNCTIONS
 from tests.support.db.snapshot import dump
 from tests.support.db.templates import cloned_domain
-from tests.support.releases import RETIRED_FUNCTIONS
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

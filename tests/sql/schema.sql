@@ -1725,15 +1725,6 @@ CREATE FUNCTION tenantfair_queue_slots(p_scope text, p_queue text, p_cap integer
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
-CREATE FUNCTION tenantfair_queued_candidates(p_tenant tenantfair_partition,
-        p_partition tid,
-        p_policy tenantfair_policy,
-        p_request tenantfair_request,
-        p_share integer)
-    RETURNS SETOF tenantfair_candidate
-    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
-
-
 CREATE FUNCTION tenantfair_queues_changed()
     RETURNS trigger
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER

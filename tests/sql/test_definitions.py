@@ -10,8 +10,8 @@ from tenantfair import schema, sql
 from tenantfair.sql import manifest
 from tests.sql import writer
 from tests.sql.test_released_migrations import names_to_pin
+from tests.support.db.retired import RETIRED_FUNCTIONS
 from tests.support.db.snapshot import dump
-from tests.support.releases import RETIRED_FUNCTIONS
 
 PACKAGE = Path(schema.__file__).parent
 FILES = list(PACKAGE.glob("sql/**/*.sql"))

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from tenantfair import sql
 from tenantfair.sql import manifest
 from tests.sql.test_released_migrations import MIGRATIONS, RELEASED, operations_of, statements_of
-from tests.support.releases import RETIRED_FUNCTIONS
+from tests.support.db.retired import RETIRED_FUNCTIONS
 
 HISTORY = Path(sql.__file__).with_name("history")
 MARK = "Written by `make sql`; do not edit."

@@ -36,22 +36,6 @@ LAST_MIGRATIONS = {
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}
 LAST_RELEASE = list(COMMITS)[-1]
 LAST_SITE = SITES[LAST_RELEASE]
-# Functions that today's code does not call. They stay installed, because earlier releases check for them.
-RETIRED_FUNCTIONS = {
-    f"tenantfair_{name}"
-    for name in (
-        *(
-            "divide_loans",
-            "end_visits",
-            "lease_extras",
-            "lease_runs",
-            "next_in_queues",
-            "pick_runs",
-            "plan_loans",
-        ),
-        *("plan_turns", "scan", "trace_rows", "walk", "walk_sets", "without_borrowers"),
-    )
-}
 
 
 class ReleaseMissing(Exception):

@@ -13,34 +13,7 @@ SELECT
     claimed.outcome_ordinal,
     claimed.work_class,
     claimed.eligible_at,
-    -- The fields of a lease or a poisoned run. Any column of the run can be named here, and in legacy_claim.
-    (run).run_id,
-    (run).claim_token,
-    (run).claimed_at,
-    (run).claim_attempts AS attempt,
-    (run).checkpoint_seq,
-    (run).tenant_id,
-    (run).task_path,
-    (run).failures,
-    (run).retry_limit,
-    (run).claim_abandons AS abandons,
-    (run).queue_name,
-    (run).backend,
-    (run).enqueued_at,
-    (run).started_at,
-    (run).priority,
-    (run).tick,
-    ((run).started_at >= (run).expires_at) IS TRUE AS is_late,
-    (run).batch_id,
-    (run).key_held_since,
-    CASE WHEN (run).wait_until <= (run).claimed_at
-        -- The time is _TIMED_OUT of runs/actions/single.py.
-        THEN (run).wait_until = '1970-01-01 00:00:00.000001+00' OR (run).pending_signals = '[]'
-        ELSE false
-    END AS has_waited_out,
-    {{ fitting_payloads }},
-    (run).poisoned_at,
-    (run).poison_reason,
+    {{ lease_fields }},
     CASE
         -- `at` was read before the wait for the lock, so it can miss a pause that came before the run was due or its
         -- lease had expired. The function reads the pauses again, which would be too slow for every run.

@@ -122,34 +122,7 @@ SELECT
     run.ordinal AS outcome_ordinal,
     run.class AS work_class,
     run.eligible AS eligible_at,
-    -- The fields of a lease or a poisoned run, as in claim.
-    run.run_id,
-    run.claim_token,
-    run.claimed_at,
-    run.claim_attempts AS attempt,
-    run.checkpoint_seq,
-    run.tenant_id,
-    run.task_path,
-    run.failures,
-    run.retry_limit,
-    run.claim_abandons AS abandons,
-    run.queue_name,
-    run.backend,
-    run.enqueued_at,
-    run.started_at,
-    run.priority,
-    run.tick,
-    (run.started_at >= run.expires_at) IS TRUE AS is_late,
-    run.batch_id,
-    run.key_held_since,
-    CASE WHEN run.wait_until <= run.claimed_at
-        -- The time is _TIMED_OUT of runs/actions/single.py.
-        THEN run.wait_until = '1970-01-01 00:00:00.000001+00' OR run.pending_signals = '[]'
-        ELSE false
-    END AS has_waited_out,
-    {{ fitting_payloads }},
-    run.poisoned_at,
-    run.poison_reason
+    {{ lease_fields }}
 FROM claimed AS run
 FULL JOIN refusal ON false
 LEFT JOIN LATERAL (

@@ -19,7 +19,10 @@ DECLARE
 BEGIN
     RETURN QUERY
     WITH queued AS (
-        SELECT * FROM tenantfair_queued_candidates(p_tenant, p_partition, p_policy, p_request, p_queued)
+        -- One run more is read, so that a tenant with nothing left is parked at once and not at its next visit.
+        SELECT head.id, head.version, 'queued_ready' AS work_class, head.eligible_at, head.is_poison, cardinality(queue.heads) AS room
+        FROM tenantfair_admissible_head(p_tenant, p_policy, p_request, p_queued + 1, '-infinity') AS queue
+        CROSS JOIN unnest(queue.heads[:p_queued]) AS head
     ),
     admitted AS NOT MATERIALIZED (
         SELECT * FROM tenantfair_restartable(p_tenant.scope_key, p_request.now, p_request.expired_before) AS run
@@ -53,21 +56,6 @@ BEGIN
     LIMIT p_share + 8;
 END
 $tenantfair_tenant_candidates$;
-
--- The head of a tenant's queue, as far as the tenant may admit runs and p_share goes. One run more is read, so that
--- a tenant with nothing left is parked at once and not at its next visit.
-CREATE OR REPLACE FUNCTION tenantfair_queued_candidates(
-    p_tenant tenantfair_partition, p_partition tid, p_policy tenantfair_policy, p_request tenantfair_request,
-    p_share integer
-)
-    RETURNS SETOF tenantfair_candidate
-    LANGUAGE sql
-    STABLE
-AS $tenantfair_queued_candidates$
-    SELECT head.id, head.version, p_partition, 'queued_ready', head.eligible_at, head.is_poison, cardinality(queue.heads)
-    FROM tenantfair_admissible_head(p_tenant, p_policy, p_request, p_share + 1, '-infinity') AS queue
-    CROSS JOIN unnest(queue.heads[:p_share]) AS head
-$tenantfair_queued_candidates$;
 
 -- A run that a visit would like to start, as read before it is locked.
 CREATE TYPE tenantfair_candidate AS (

@@ -430,7 +430,10 @@ DECLARE
 BEGIN
     RETURN QUERY
     WITH queued AS (
-        SELECT * FROM tenantfair_queued_candidates(p_tenant, p_partition, p_policy, p_request, p_queued)
+        -- One run more is read, so that a tenant with nothing left is parked at once and not at its next visit.
+        SELECT head.id, head.version, 'queued_ready' AS work_class, head.eligible_at, head.is_poison, cardinality(queue.heads) AS room
+        FROM tenantfair_admissible_head(p_tenant, p_policy, p_request, p_queued + 1, '-infinity') AS queue
+        CROSS JOIN unnest(queue.heads[:p_queued]) AS head
     ),
     admitted AS NOT MATERIALIZED (
         SELECT * FROM tenantfair_restartable(p_tenant.scope_key, p_request.now, p_request.expired_before) AS run

@@ -8,8 +8,13 @@ import re
 
 from tests.long.release.dependencies import LISTS
 
-# The release's tests of migrations compare their result with today's snapshot, and so need today's format.
-FROM_TODAY = ("tests/sql/schema.sql", "tests/support/db/snapshot.py")
+# The release's tests of migrations compare their result with today's snapshot, and so need today's tools.
+FROM_TODAY = (
+    "tests/sql/schema.sql",
+    "tests/sql/writer.py",
+    "tests/support/db/snapshot.py",
+    "tests/support/db/retired.py",
+)
 _RELEASES = "tests/support/releases.py"
 
 

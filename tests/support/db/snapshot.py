@@ -14,7 +14,7 @@ from pathlib import Path
 from django.db import connections
 
 from tenantfair.sql import manifest
-from tests.support.releases import RETIRED_FUNCTIONS
+from tests.support.db.retired import RETIRED_FUNCTIONS
 
 ROOT = Path(__file__).parents[3]
 SNAPSHOT = ROOT / "tests/sql/schema.sql"

@@ -104,9 +104,3 @@ def wait(gate):
 @app.task(name="await_subtask", base=Noting)
 def await_subtask():
     quiet.delay().get(disable_sync_subtasks=False)
-
-
-@app.task(name="mail_and_query", bind=True)
-def mail_and_query(self):
-    note("mail", redelivered=self.request.delivery_info["redelivered"])
-    connection.cursor().execute("SELECT 1")

@@ -6,7 +6,6 @@ from pathlib import Path
 from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.models import Run
-from tests.long.processes import ledger
 from tests.long.processes.stage import until
 
 
@@ -40,34 +39,3 @@ async def query_on_loop():
 @task
 def query_apart():
     Run.objects.exists()
-
-
-@task
-def mail_and_query():
-    ledger.append({"event": "mail"})
-    Run.objects.exists()
-
-
-@task
-async def mail_and_query_on_loop():
-    ledger.append({"event": "mail"})
-    await Run.objects.aexists()
-
-
-@task
-async def mail_and_query_in_a_job():
-    ledger.append({"event": "mail"})
-    await asyncio.to_thread(Run.objects.exists)
-
-
-@task_options(isolated=True)
-@task
-def mail_and_query_apart():
-    mail_and_query.call()
-
-
-@task
-async def mail_slowly_and_query():
-    ledger.append({"event": "mail"})
-    await asyncio.sleep(0.2)
-    await Run.objects.aexists()

@@ -9,7 +9,7 @@ import pytest
 
 from example_project.devserver.postgres import PrivateServer
 from tests.long.processes.stage import Stage, until
-from tests.long.processes.test_celery import APP, send
+from tests.long.processes.test_celery import send
 
 
 @pytest.fixture
@@ -115,7 +115,7 @@ PLACES = {
 def test_only_the_run_that_met_the_first_refusal_repeats_its_mail(stage, monkeypatch, place, has_pool):
     def enqueue(count):
         if name:
-            stage.enqueue(f"connection_tasks.{name}", count=count)
+            stage.enqueue(f"mail_tasks.{name}", count=count)
         else:
             stage.query("UPDATE tenantfair_run SET wake_at = now() WHERE run_id = ANY(%s)", sent[-count:])
             del sent[-count:]
@@ -126,8 +126,8 @@ def test_only_the_run_that_met_the_first_refusal_repeats_its_mail(stage, monkeyp
     name, options = PLACES[place]
     monkeypatch.setenv("PROCESS_POOL", "1" * has_pool)
     if not name:
-        stage.tenantfair["CELERY"] = {"APP": APP}
-        send(stage, *["mail_and_query.apply_async(countdown=3600)"] * 4)
+        stage.tenantfair["CELERY"] = {"APP": "tests.long.processes.mail_tasks.app"}
+        send(stage, *["app.send_task('mail_and_query', countdown=3600)"] * 4)
         sent = [row["run_id"] for row in stage.query("SELECT run_id FROM tenantfair_run")]
     worker = stage.start_worker("--concurrency=3", *options)
     stage.until_completed(*stage.enqueue("loop_tasks.apart"))
@@ -151,9 +151,9 @@ def test_coroutines_keep_the_few_sessions_that_come_free(stage):
     worker = stage.start_worker("--event-loop", "--concurrency=100")
     stage.until_completed(*stage.enqueue("loop_tasks.apart"))
     stage.query("ALTER ROLE shop CONNECTION LIMIT 1")
-    stage.enqueue("connection_tasks.mail_slowly_and_query")
+    stage.enqueue("mail_tasks.mail_slowly_and_query")
     worker.until_said("is put off")
-    stage.enqueue("connection_tasks.mail_slowly_and_query", count=59)
+    stage.enqueue("mail_tasks.mail_slowly_and_query", count=59)
     until(lambda: worker.said().count("is put off") > 20, "many are refused")
 
     own = "SELECT pid FROM pg_stat_activity WHERE usename = 'shop' AND datname = current_database()"

@@ -110,6 +110,8 @@ def _code(source):
     for node in ast.walk(tree):
         if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
             node.value.value = None  # a docstring
+        elif isinstance(node, ast.Call) and ast.unparse(node.func) == "pytest.register_assert_rewrite":
+            node.args = []  # it imports none of these modules
     # As text, the imports of a script in a string look like the file's own.
     return re.sub(
         rf"from ({_MODULE}*) import ([\w, *]+)",

@@ -17,7 +17,7 @@ RELEASE = {
     "tenantfair/conf.py": "",
     "docs/guide.md": "",
     "docs/other.md": "",
-    "tests/conftest.py": "",
+    "tests/conftest.py": "pytest.register_assert_rewrite('tests.support.rows')",
     "tests/variants.txt": "",
     "tests/support/plugin.py": "",
     "tests/support/releases.py": RELEASES,

@@ -10,4 +10,3 @@ ROOT_URLCONF = f"{__package__}.urls"
 CELERY_BROKER_URL = CELERY_RESULT_BACKEND = os.environ["BROKER"]
 if CELERY_BROKER_URL == "tenantfair://":
     TENANTFAIR["CELERY"] = {"APP": f"{__package__}.project.app"}
-CELERY_IMPORTS = [f"{__package__}.workflows"]

@@ -14,6 +14,10 @@ from tests.support.redis_server import private_redis
 SEEDS = range(*map(int, os.environ.get("WORKFLOWS", "0:50").split(":")))
 
 
+class WorkflowSide(Side):
+    settings = f"{__package__}.workflow_settings"
+
+
 def observe(side, worker, seeds):
     """Return the end and the inputs of each workflow that has ended."""
     worker.until_said("serving ['celery']")
@@ -36,9 +40,12 @@ def inputs(side):
 
 
 def test_each_step_gets_the_same_input_and_no_run_is_left(make_stage):
-    with private_redis() as port, closing(Side(make_stage(), "redis", f"redis://127.0.0.1:{port}")) as side:
+    with (
+        private_redis() as port,
+        closing(WorkflowSide(make_stage(), "redis", f"redis://127.0.0.1:{port}")) as side,
+    ):
         expected = observe(side, side.start_celery(), SEEDS)
-    with closing(Side(make_stage(), "ours", "tenantfair://")) as side:
+    with closing(WorkflowSide(make_stage(), "ours", "tenantfair://")) as side:
         seen = observe(side, side.start_worker(), expected)
         unfinished = side.query("SELECT task_path, state FROM tenantfair_run WHERE finished_at IS NULL")
 

@@ -30,6 +30,7 @@ from django.utils.module_loading import import_string
 
 from tenantfair import frameworks, policy, runs
 from tenantfair.checks import check_settings
+from tenantfair.claim import claim_due
 from tenantfair.compat import task_backends
 from tenantfair.db import Database
 from tenantfair.exceptions import RunNotFound
@@ -224,6 +225,24 @@ def test_the_grants_are_enough_for_each_role() -> None:
         cursor.execute("SET ROLE shop_web")
         with pytest.raises(RunNotFound):
             runs.get(run_id)
+        cursor.execute("RESET ROLE")
+
+
+@pytest.mark.django_db
+def test_the_grants_are_enough_for_the_fifo_engine(settings) -> None:
+    settings.TENANTFAIR = {"TENANT_MODE": "none"}
+    policy.synchronize()
+    page = DOCS / "reference/databases.md"
+    further = re.search(r"FIFO engine also needs `(\w+)` on `(\w+)` and `(\w+)`", page.read_text())
+    run_id = runs.enqueue(add, args=[1])
+    with connection.cursor() as cursor:
+        for block in blocks(page):
+            if block.language == "sql" and "GRANT" in block.text:
+                cursor.execute(block.text, None)
+        cursor.execute("GRANT {} ON {}, {} TO shop_worker".format(*further.groups()))
+
+        cursor.execute("SET ROLE shop_worker")
+        assert [lease.run_id for lease in claim_due(1, allow_in_transaction=True).leases] == [run_id]
         cursor.execute("RESET ROLE")
 
 

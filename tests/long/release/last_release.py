@@ -24,7 +24,24 @@ from tests.support.skips import is_expected
 EXCUSED = Path(__file__).with_name("excused.toml")
 REASONS = ("reads internals", "reads wording", "expected a wrong result")
 # Private names that have changed since. The tests are rewritten, or whole files could not be imported.
-RENAMED = {}
+RENAMED = {
+    'calls["tenantfair_plan_turns"]': 'calls["tenantfair_next_turns"]',
+    'calls["tenantfair_lease_runs"]': 'calls["tenantfair_lease_picks"]',
+    'functions()["tenantfair_walk_sets"]': 'functions()["tenantfair_run_sets"]',
+    '"least(v_request.demand, v_limit.room)", "v_request.demand"))': (
+        '"least(v_left, (p_call.queue_set).room)", "v_left"))'
+    ),
+    'tenantfair_outlook, tenantfair_walk"': 'tenantfair_outlook, tenantfair_run_call"',
+    "v_demand :=": "p_call.demand_left :=",
+    "v_lends := v_lends OR p_request.demand = 2;": (
+        "p_call.is_done := (p_call.walk).demand = 2; EXIT WHEN p_call.is_done;"
+    ),
+    # Stand-ins for django-tenants' connection that lack attributes of the real one.
+    '("set_tenant", None), ("schema_name",': '("set_tenant", None), ("tenant", None), ("schema_name",',
+    'tenant_connection", lambda: connection)': (
+        'tenant_connection", lambda: type("Public", (), {"schema_name": "public"}))'
+    ),
+}
 # These compare the release's own manual and layout with the code. Its manual's examples do run.
 LEFT_OUT = (
     "tests/conventions/test_import_direction.py",

@@ -133,3 +133,40 @@ def test_a_worker_does_not_start_without_its_rights_and_names_them(roles, monkey
     )
     execute("default", grants)
     assert Worker(until_idle=True, listen=False).run() == 0
+
+
+@pytest.mark.parametrize(
+    ("right", "table"),
+    [
+        ("UPDATE", "nudge"),
+        ("UPDATE", "alarm"),
+        ("SELECT", "roster"),
+        ("UPDATE", "roster"),
+        ("DELETE", "roster"),
+    ],
+)
+def test_a_fifo_worker_does_not_start_without_a_right_of_its_claim(roles, settings, right, table):
+    settings.TENANTFAIR = {"TENANT_MODE": "none"}
+    policy.synchronize()
+    execute("default", "GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_worker")
+    execute("default", f"REVOKE {right} ON tenantfair_{table} FROM tf_worker; SET ROLE tf_worker")
+
+    with pytest.raises(ProgrammingError, match="permission denied"):
+        claim.claim_due(1)
+    with pytest.raises(
+        ConfigurationError, match=f"owner: GRANT {right} ON tenantfair_{table} TO tf_worker;$"
+    ):
+        preflight.check_rights(Worker().config)
+
+
+def test_a_fifo_worker_works_with_the_right_to_update_one_column(roles, settings, monkeypatch):
+    settings.TENANTFAIR = {"TENANT_MODE": "none"}
+    policy.synchronize()
+    run_id = runs.enqueue(add, args=[1])
+    execute("default", "GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_worker")
+    execute("default", "REVOKE UPDATE ON tenantfair_nudge FROM tf_worker")
+    execute("default", "GRANT UPDATE (ring_position) ON tenantfair_nudge TO tf_worker")
+    monkeypatch.setitem(connection.settings_dict["OPTIONS"], "assume_role", "tf_worker")
+
+    assert Worker(until_idle=True, listen=False).run() == 0
+    assert runs.get(run_id).result == 2

@@ -182,7 +182,8 @@ def check_reserve(config: WorkerConfig) -> None:
 
 def check_rights(config: WorkerConfig) -> None:
     """Raise `ConfigurationError` with the GRANT statements that the role lacks on the claim's own tables."""
-    if grants := [grant for (grant,) in Database(config.using).rows("missing_grants")]:
+    rows = Database(config.using).rows("missing_grants", {"is_fifo": config.settings.engine == "legacy"})
+    if grants := [grant for (grant,) in rows]:
         raise ConfigurationError(
             f"the database role lacks rights that a claim needs. Run as the tables' owner: {' '.join(grants)}"
         )

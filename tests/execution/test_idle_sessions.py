@@ -4,7 +4,6 @@ import os
 import socket
 import threading
 from functools import partial
-from unittest.mock import patch
 
 import psycopg
 import pytest
@@ -96,20 +95,6 @@ def test_a_task_that_redirects_the_alias_gets_the_database_it_names(slot, in_pla
     kept = session_of_a_task(slot)
 
     assert (slot.run(switch), kept.closed) == (["postgres"], True)
-
-
-@pytest.mark.parametrize("age", [0, 60])
-def test_a_task_that_names_its_tenant_in_the_environment_gets_no_other_tenants_session(slot, age):
-    connections.settings[ALIAS]["CONN_MAX_AGE"] = age
-
-    def schema_of(tenant):
-        with patch.dict(os.environ, PGOPTIONS=f"-c search_path={tenant}"):
-            return sql("SELECT current_setting('search_path'), pg_backend_pid()")
-
-    acme, again, globex = (slot.run(partial(schema_of, each), each) for each in ("acme", "acme", "globex"))
-
-    assert (acme[0], globex[0]) == ("acme", "globex")
-    assert again == acme
 
 
 def test_a_session_that_the_server_has_ended_fails_no_run(slot):

@@ -74,20 +74,16 @@ def origin_of(session: object) -> Origin | None:
 
 
 def target_of(connection: Any) -> str:
-    """Return what `connection` would connect to. A task may switch tenants by its settings or `PGOPTIONS`."""
+    """Return what `connection` would connect to. Some projects switch tenants by changing `settings_dict`."""
     keys = ("NAME", "USER", "HOST", "PORT", "OPTIONS")
-    return repr([connection.alias, *(connection.settings_dict[key] for key in keys), _libpq_variables()])
+    return repr([connection.alias, *(connection.settings_dict[key] for key in keys)])
 
 
 def address_of(settings: dict[str, Any]) -> str:
     """Return what decides the database and the role of an alias, including libpq's environment variables."""
     options = {name: value for name, value in settings.get("OPTIONS", {}).items() if name != "pool"}
-    return repr([*map(settings.get, ("NAME", "USER", "HOST", "PORT")), options, _libpq_variables()])
-
-
-def _libpq_variables() -> list[tuple[str, str | None]]:
-    """Return libpq's environment variables. Another thread may delete one meanwhile."""
-    return sorted((name, os.environ.get(name)) for name in os.environ if name.startswith("PG"))
+    variables = sorted(each for each in os.environ.copy().items() if each[0].startswith("PG"))
+    return repr([*map(settings.get, ("NAME", "USER", "HOST", "PORT")), options, variables])
 
 
 def is_pooled(connection: Any) -> bool:

@@ -159,13 +159,15 @@ def test_a_fifo_worker_does_not_start_without_a_right_of_its_claim(roles, settin
         preflight.check_rights(Worker().config)
 
 
-def test_a_fifo_worker_works_with_the_right_to_update_one_column(roles, settings, monkeypatch):
+def test_a_fifo_worker_works_with_rights_on_single_columns(roles, settings, monkeypatch):
     settings.TENANTFAIR = {"TENANT_MODE": "none"}
     policy.synchronize()
     run_id = runs.enqueue(add, args=[1])
     execute("default", "GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_worker")
     execute("default", "REVOKE UPDATE ON tenantfair_nudge FROM tf_worker")
     execute("default", "GRANT UPDATE (ring_position) ON tenantfair_nudge TO tf_worker")
+    execute("default", "REVOKE SELECT ON tenantfair_roster FROM tf_worker")
+    execute("default", "GRANT SELECT (ctid) ON tenantfair_roster TO tf_worker")
     monkeypatch.setitem(connection.settings_dict["OPTIONS"], "assume_role", "tf_worker")
 
     assert Worker(until_idle=True, listen=False).run() == 0

@@ -16,7 +16,7 @@ WITH missing AS (
             OR EXISTS (SELECT FROM tenantfair_partition WHERE group_key IS NOT NULL)
         )
     UNION ALL
-    -- The FIFO engine locks the rows that it deletes. For a lock, UPDATE on one column is enough.
+    -- The FIFO engine finds and locks the rows that it deletes. For that, rights on single columns are enough.
     SELECT name, privilege
     FROM (
         VALUES
@@ -27,8 +27,11 @@ WITH missing AS (
             ('tenantfair_roster', 'DELETE')
     ) AS needed (name, privilege)
     WHERE %(is_fifo)s::boolean
-        AND NOT has_table_privilege(name, privilege)
-        AND NOT (privilege = 'UPDATE' AND has_any_column_privilege(name, 'UPDATE'))
+        AND NOT CASE privilege
+            WHEN 'SELECT' THEN has_column_privilege(name, 'ctid', privilege)
+            WHEN 'UPDATE' THEN has_any_column_privilege(name, privilege)
+            ELSE has_table_privilege(name, privilege)
+        END
 )
 SELECT format('GRANT %%s ON %%s TO %%I;', string_agg(privilege, ', '), name, current_user)
 FROM missing

@@ -47,8 +47,10 @@ def test_the_two_workers_share_the_pools_minimum(stage, start):
         signal.signal(signal.SIGUSR1, lambda *_: note("pool", **connection.pool.get_stats()))
         main()
     """
-    command = start(script, ready=True)
+    command = start(script, f"--health-file={stage.folder / 'healthy'}", ready=True)
     command.until_said("with 3 threads"), reserve(stage)
+    # The supervisor forwards a signal only to workers that have reported to it.
+    until((stage.folder / "healthy").exists, "all workers have reported")
     command.signal(signal.SIGUSR1)
 
     until(lambda: len(stage.ledger.events("pool")) == 2, "both workers answer")

@@ -172,3 +172,17 @@ def test_a_fifo_worker_works_with_rights_on_single_columns(roles, settings, monk
 
     assert Worker(until_idle=True, listen=False).run() == 0
     assert runs.get(run_id).result == 2
+
+
+def test_a_right_that_groups_and_fifo_both_need_is_named_once(roles, settings):
+    policy.synchronize()
+    policy.put_override("group", 3)
+    policy.configure("member", parent="group")
+    settings.TENANTFAIR = {"TENANT_MODE": "none"}
+    execute("default", "GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_worker")
+    execute("default", "REVOKE UPDATE, DELETE ON tenantfair_roster FROM tf_worker; SET ROLE tf_worker")
+
+    with pytest.raises(
+        ConfigurationError, match=r"owner: GRANT DELETE, UPDATE ON tenantfair_roster TO tf_worker;$"
+    ):
+        preflight.check_rights(Worker().config)

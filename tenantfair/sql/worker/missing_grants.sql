@@ -15,7 +15,7 @@ WITH missing AS (
             needed.name <> 'tenantfair_roster'
             OR EXISTS (SELECT FROM tenantfair_partition WHERE group_key IS NOT NULL)
         )
-    UNION ALL
+    UNION
     -- The FIFO engine finds and locks the rows that it deletes. For that, rights on single columns are enough.
     SELECT name, privilege
     FROM (
@@ -33,7 +33,7 @@ WITH missing AS (
             ELSE has_table_privilege(name, privilege)
         END
 )
-SELECT format('GRANT %%s ON %%s TO %%I;', string_agg(privilege, ', '), name, current_user)
+SELECT format('GRANT %%s ON %%s TO %%I;', string_agg(privilege, ', ' ORDER BY privilege), name, current_user)
 FROM missing
 GROUP BY name
 ORDER BY name

@@ -182,11 +182,18 @@ def check_reserve(config: WorkerConfig) -> None:
 
 def check_rights(config: WorkerConfig) -> None:
     """Raise `ConfigurationError` with the GRANT statements that the role lacks on the claim's own tables."""
-    rows = Database(config.using).rows("missing_grants", {"is_fifo": config.settings.engine == "legacy"})
-    if grants := [grant for (grant,) in rows]:
+    if grants := [grant for (grant,) in Database(config.using).rows("missing_grants")]:
         raise ConfigurationError(
             f"the database role lacks rights that a claim needs. Run as the tables' owner: {' '.join(grants)}"
         )
+
+
+def check_fifo_rights(config: WorkerConfig) -> None:
+    """Warn of missing rights that only a FIFO claim needs. They may be granted while the worker runs."""
+    if config.settings.engine != "legacy":
+        return
+    if grants := [grant for (grant,) in Database(config.using).rows("missing_fifo_grants")]:
+        _warn(config, f"claims fail until you run this as the tables' owner: {' '.join(grants)}")
 
 
 def check_server(config: WorkerConfig) -> None:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import threading
 import time
 from contextlib import suppress
 from types import SimpleNamespace
+from unittest.mock import patch
 from weakref import WeakKeyDictionary
 
 import pytest
@@ -79,6 +81,23 @@ def configure(django_db_setup, django_db_blocker):
 def slot(request, configure):
     with one_slot(request.param) as slot:
         yield slot
+
+
+@pytest.mark.parametrize("age", [0, None])
+def test_a_session_is_neither_taken_nor_kept_under_a_tasks_own_pg_variables(slot, configure, settings, age):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"KEEP_CONNECTIONS": True}
+    configure(CONN_MAX_AGE=age)
+
+    def look(schema=None):
+        with patch.dict(os.environ, {"PGOPTIONS": f"-c search_path={schema}"} if schema else {}):
+            return sql("SELECT current_setting('search_path'), pg_backend_pid()")
+
+    path, kept = slot.run(look)
+    seen = [slot.run(lambda name=name: look(name)) for name in ("acme", "globex", "globex", None, None)]
+
+    assert [each[0] for each in seen] == ["acme", "globex", "globex", path, path]
+    assert seen[1] != seen[2]
+    assert seen[3] == seen[4] != [path, kept]
 
 
 @pytest.mark.parametrize("name", SETTINGS)

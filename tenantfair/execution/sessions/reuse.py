@@ -40,7 +40,7 @@ class Origin:
 
     def __init__(self, connection: Any) -> None:
         self.alias: str = connection.alias
-        self.target = target_of(connection)
+        self.target, self.variables = target_of(connection), libpq_variables()
         self.pid, self.opened_at = os.getpid(), time.monotonic()
         self.close_at: float | None = connection.close_at
         self.isolation_level = getattr(connection, "isolation_level", None)
@@ -82,8 +82,12 @@ def target_of(connection: Any) -> str:
 def address_of(settings: dict[str, Any]) -> str:
     """Return what decides the database and the role of an alias, including libpq's environment variables."""
     options = {name: value for name, value in settings.get("OPTIONS", {}).items() if name != "pool"}
-    variables = sorted(each for each in os.environ.copy().items() if each[0].startswith("PG"))
-    return repr([*map(settings.get, ("NAME", "USER", "HOST", "PORT")), options, variables])
+    return repr([*map(settings.get, ("NAME", "USER", "HOST", "PORT")), options, libpq_variables()])
+
+
+def libpq_variables() -> list[tuple[str, str | None]]:
+    """Return the environment variables with which a task can give new sessions another database or role."""
+    return sorted((name, os.environ.get(name)) for name in os.environ if name.startswith("PG"))
 
 
 def is_pooled(connection: Any) -> bool:

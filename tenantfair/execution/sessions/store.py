@@ -2,6 +2,7 @@
 
 The threads of a process share them, and the newest is used first. A session under `CONN_MAX_AGE` waits until
 it has that age. One that Django would have closed waits only for as long as tasks follow one another.
+While a task has changed libpq's environment variables, no session is kept or taken.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ class IdleSessions:
         self.addresses = {
             alias: reuse.address_of(each) for alias, each in connections.settings.copy().items()
         }
+        self._variables = reuse.libpq_variables()
         self._targets: dict[str, Target] | None = {} if keeps_unasked else None
         # Whoever removes an entry owns its session. Tasks take no lock for that: they may be interrupted.
         self._idle: dict[_Idle, bool] = {}
@@ -68,6 +70,8 @@ class IdleSessions:
             connection
         ):
             return
+        if not origin.variables == self._variables == reuse.libpq_variables():
+            return
         # The cancellation of a stopped task's query may still be on its way.
         if not reuse.reset_for_next_task(connection, origin, self._targets) or is_stopped():
             return
@@ -82,6 +86,9 @@ class IdleSessions:
 
     def take(self, connection: Any) -> psycopg.Connection[Any] | None:
         """Remove and return the newest session for `connection`, if that is still good."""
+        if reuse.libpq_variables() != self._variables:
+            self.make_room(connection.alias)  # the server may have none for a further session
+            return None
         target = reuse.target_of(connection)
         for idle in reversed(self._idle.copy()):
             if idle.origin.target == target and self._remove(idle):

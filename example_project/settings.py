@@ -65,10 +65,9 @@ if django.VERSION >= (6, 1):
 else:
     EMAIL_BACKEND = MAIL_BACKEND
 
-# All that tenantfair needs: its backend, and DEFAULTS. The rest is optional.
+# All that tenantfair needs is its backend. The rest is optional.
 TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend", "QUEUES": ["default", "slow"]}}
 TENANTFAIR = {
-    "DEFAULTS": "0.9",
     # The demo varies these two.
     "DEFAULT_MAX_ACTIVE_RUNS": env.int("MAX_ACTIVE_RUNS", default=16),
     "SHARE": env("SHARE", default="slots"),

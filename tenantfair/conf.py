@@ -22,7 +22,6 @@ from django.core.exceptions import FieldDoesNotExist
 from django.db import DEFAULT_DB_ALIAS
 from django.db.models import Field, Model
 
-from tenantfair import defaults
 from tenantfair.exceptions import ConfigurationError, InvalidOption
 from tenantfair.quantities import (
     HOUR,
@@ -34,7 +33,7 @@ from tenantfair.quantities import (
     shown,
     spell_duration,
 )
-from tenantfair.spelling import unknown_keys
+from tenantfair.spelling import misspelt_keys, unknown_keys, without_effect
 
 MAX_CAP = 2_147_483_647
 SETTING = "TENANTFAIR"
@@ -49,6 +48,13 @@ WITHOUT_TENANT: Final = (
 _LONGEST_RETENTION = 36_525 * 86_400
 # The keys whose default is "auto", which is their field's default with one exception each.
 _AUTOMATIC: Final = frozenset({"KEEP_CONNECTIONS", "DRAIN_TIMEOUT", "MAX_PAYLOAD_BYTES"})
+# The defaults of a project without tenants. It has no neighbour to protect, so only threads limit its runs.
+_WITHOUT_TENANTS: Final = {
+    "default_max_active_runs": MAX_CAP,
+    "share": "starts",
+    "reserve": None,
+    "reserve_process": False,
+}
 
 TenantMode = Literal["required", "single", "none"]
 # The FIFO engine is stored and reported as "legacy". The setting takes "fifo" too.
@@ -63,25 +69,20 @@ ClaimCommits = Literal["synchronous", "asynchronous"]
 class Settings:
     """The validated contents of `settings.TENANTFAIR`. Durations are seconds and sizes are bytes."""
 
-    # What DEFAULTS selects is in the other fields. The version itself only chooses the advice.
-    defaults: str | None = field(default=None, compare=False)
     tenant_mode: TenantMode = "required"
     engine: EngineName = "tenant_fair"
-    default_max_active_runs: int | None = None
+    default_max_active_runs: int = 100
     claim_commits: ClaimCommits = "synchronous"
     database: str = DEFAULT_DB_ALIAS
     databases: tuple[str, ...] | None = None
     database_for_tenant: str | None = None
-    concurrency: int = 10
+    concurrency: int = 20
     pool: Pool = "threads"
     event_loop: bool = False
     event_loop_connections: int | None = None
-    event_loop_sync_connections: int | None = None
-    threads_inherit_schema: bool = False
-    wait_for_schema: bool = False
-    keep_progress: bool = False
-    early_retry_loop: bool = False
-    yield_needs_new_state: bool = False
+    event_loop_sync_connections: int | None = 20
+    threads_inherit_schema: bool = True
+    wait_for_schema: bool = True
     keep_connections: bool = True
     poll_interval: float = 1.0
     lease_seconds: int = 60
@@ -92,7 +93,7 @@ class Settings:
     drain_timeout: float = 25.0
     default_timeout: float | None = None
     stop_grace: float = 3.0
-    cancel_grace: float | None = None
+    cancel_grace: float = 60.0
     freeze_timeout: float = 60.0
     isolation_period: float = 600.0
     unique_key_timeout: float = 10.0
@@ -107,9 +108,9 @@ class Settings:
     tenant_from_request: str | None = None
     tenant_model: str | None = None
     admin_schemas: tuple[str, ...] | None = None
-    share: Share = "starts"
-    reserve: int | Literal["auto", "small"] | None = None
-    reserve_process: bool = False
+    share: Share = "slots"
+    reserve: int | Literal["auto", "small"] | None = "small"
+    reserve_process: bool = True
     default_rate: str | None = None
     default_burst: int | None = None
     default_max_backlog: int | None = None
@@ -130,15 +131,9 @@ class Settings:
         return self.tenant_mode == "required"
 
     @property
-    def gets_newer_advice(self) -> bool:
-        """Whether DEFAULTS is "0.8" or later. Checks and explanations say more under those tables."""
-        return self.defaults not in (None, "0.6")
-
-    @property
-    def names_full_reserve(self) -> bool:
-        """Whether health and explanations say that the reserve is full. Older settings keep their texts."""
-        is_chosen = self.gets_newer_advice or self.reserve == "small"
-        return is_chosen and self.has_tenants and self.share == "slots"
+    def has_reserve(self) -> bool:
+        """Whether workers keep threads for quiet tenants."""
+        return self.has_tenants and self.share == "slots"
 
     @property
     def aliases(self) -> tuple[str, ...]:
@@ -187,15 +182,10 @@ def get_settings() -> Settings:
     return settings
 
 
-def require_default_cap(settings: Settings) -> int:
-    """Return the configured default cap, or raise `ConfigurationError` with the line to add."""
-    if settings.default_max_active_runs is None:
-        raise ConfigurationError(
-            f"no default cap is configured. Add to settings: {SETTING} ="
-            ' {"DEFAULTS": "0.9"}, or set DEFAULT_MAX_ACTIVE_RUNS.'
-            ' A project without tenants also needs "TENANT_MODE": "single"'
-        )
-    return settings.default_max_active_runs
+def ignored_keys() -> list[str]:
+    """Return a warning for each key that has no effect. It may belong to another release."""
+    raw = getattr(django_settings, SETTING, {})
+    return without_effect(SETTING, raw, [*_RULES, *_framework_keys(raw)])
 
 
 def tenant_model() -> tuple[type[Model], Field[Any, Any]] | None:
@@ -270,33 +260,22 @@ def installed_frameworks() -> dict[str, EntryPoint]:
 
 def early_hooks() -> list[EntryPoint]:
     """Return the functions that the enabled frameworks want called before any app is ready."""
-    if not (others := set(getattr(django_settings, SETTING, {})) - {*_KEYS}):
+    if not (others := set(getattr(django_settings, SETTING, {})) - _RULES.keys()):
         return []
     return [hook for hook in entry_points(group="tenantfair.frameworks.early") if hook.name.upper() in others]
 
 
 def _framework_keys(raw: Mapping[Any, Any]) -> list[str]:
     """Return the keys of the frameworks. Entry points are slow to read, so only an unknown key does so."""
-    return [name.upper() for name in installed_frameworks()] if raw.keys() - _KEYS else []
-
-
-def _with_defaults(raw: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings with the values that their DEFAULTS selects for the missing keys."""
-    if (version := raw.get("DEFAULTS")) is None:
-        return raw
-    if not isinstance(version, str) or version not in defaults.BY_VERSION:
-        raise _refused("DEFAULTS", " or ".join(f'"{each}"' for each in defaults.BY_VERSION), version)
-    left_out = () if raw.get("TENANT_MODE", "required") == "required" else defaults.FOR_TENANTS
-    return {key: value for key, value in defaults.BY_VERSION[version].items() if key not in left_out} | raw
+    return [name.upper() for name in installed_frameworks()] if raw.keys() - _RULES.keys() else []
 
 
 def _validated(raw: object) -> Settings:
     if not isinstance(raw, dict):
         raise ConfigurationError(f"{SETTING} must be a dictionary, not {shown(raw)}")
     frameworks = _framework_keys(raw)
-    if unknown := unknown_keys(raw, [*_KEYS, *frameworks]):
-        raise ConfigurationError(f"{SETTING}: {unknown}")
-    raw = _with_defaults(raw)
+    if misspelt := misspelt_keys(raw, [*_RULES, *frameworks]):
+        raise ConfigurationError(f"{SETTING}: {misspelt}")
     automatic = frozenset(key for key in _AUTOMATIC if raw.get(key, "auto") == "auto")
     values = {
         key.lower(): rule(key, raw[key])
@@ -308,12 +287,11 @@ def _validated(raw: object) -> Settings:
     }
     if values.get("tenant_mode") == "none":
         values.setdefault("engine", "legacy")
-    if values.get("tenant_mode") == "single":
-        # The one tenant has no neighbour to protect, so only the workers' threads limit it.
-        values.setdefault("default_max_active_runs", MAX_CAP)
+    if values.get("tenant_mode", "required") != "required":
+        values = _WITHOUT_TENANTS | values
     if (aliases := values.get("databases")) and DEFAULT_DB_ALIAS not in aliases:
         values.setdefault("database", aliases[0])
-    settings = Settings(defaults=raw.get("DEFAULTS"), automatic=automatic, **values)
+    settings = Settings(automatic=automatic, **values)
     _check_combination(settings)
     return settings
 
@@ -326,7 +304,7 @@ def _check_combination(settings: Settings) -> None:
                 f"{SETTING}['ENGINE']: FIFO knows no tenants, so TENANT_MODE 'required' needs 'tenant_fair'"
             )
         for key in ("SHARE", "DEFAULT_RATE", "DEFAULT_BURST", "QUEUE_CAPS", "QUEUE_LIMITS", "QUEUE_TURNS"):
-            if getattr(settings, key.lower()) != getattr(Settings(), key.lower()):
+            if getattr(settings, key.lower()) not in (None, {}, (), "starts"):
                 raise ConfigurationError(
                     f"{SETTING}[{key!r}] has no effect with the FIFO engine. Remove it, or {LEAVE_FIFO}"
                 )
@@ -366,6 +344,10 @@ def _integer(low: int, high: int, key: str, value: object) -> int:
     return value
 
 
+def _integer_or_none(low: int, high: int, key: str, value: object) -> int | None:
+    return None if value is None else _integer(low, high, key, value)
+
+
 def _seconds(low: float, high: float, key: str, value: object) -> float:
     try:
         return read_seconds(value, low, high)
@@ -374,7 +356,7 @@ def _seconds(low: float, high: float, key: str, value: object) -> float:
 
 
 def _reserve(key: str, value: object) -> object:
-    if value not in ("auto", "small") and not is_integer(value, 0, 999):
+    if value not in ("auto", "small", None) and not is_integer(value, 0, 999):
         raise _refused(key, 'an integer in 0..999, "small", or "auto"', value, "convert a number with int()")
     return value
 
@@ -567,12 +549,9 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "DATABASE_FOR_TENANT": _path,
     "EVENT_LOOP": _boolean,
     "EVENT_LOOP_CONNECTIONS": partial(_integer, 1, 10_000),
-    "EVENT_LOOP_SYNC_CONNECTIONS": partial(_integer, 1, 10_000),
+    "EVENT_LOOP_SYNC_CONNECTIONS": partial(_integer_or_none, 1, 10_000),
     "THREADS_INHERIT_SCHEMA": _boolean,
     "WAIT_FOR_SCHEMA": _boolean,
-    "KEEP_PROGRESS": _boolean,
-    "EARLY_RETRY_LOOP": _boolean,
-    "YIELD_NEEDS_NEW_STATE": _boolean,
     "KEEP_CONNECTIONS": _boolean,
     "LISTEN": _boolean,
     "LISTEN_DATABASE": _alias,
@@ -586,6 +565,8 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "PERIODIC": _periodic,
     "RETENTION": _retention,
 }
-_KEYS: Final = ("DEFAULTS", *_RULES)
-# The keys for which None means "not set": those whose default is None or empty.
-_OPTIONAL: Final = {key for key in _RULES if getattr(Settings(), key.lower()) in (None, {}, ())}
+# The keys for which None means "not set": the cap, and those whose default is None or empty.
+_OPTIONAL: Final = {
+    "DEFAULT_MAX_ACTIVE_RUNS",
+    *(key for key in _RULES if getattr(Settings(), key.lower()) in (None, {}, ())),
+}

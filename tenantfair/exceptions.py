@@ -240,8 +240,8 @@ class NotInitialized(TenantFairError):
 
     def __init__(self) -> None:
         super().__init__(
-            "the policy is not initialised: set TENANTFAIR['DEFAULTS'] or DEFAULT_MAX_ACTIVE_RUNS, and start"
-            " a worker or call policy.synchronize(), or run `manage.py tenantfair_caps default N`"
+            "the policy is not initialised: start a worker, call policy.synchronize(), or run"
+            " `manage.py tenantfair_caps default N`"
         )
 
 

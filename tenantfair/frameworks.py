@@ -19,6 +19,7 @@ from uuid import UUID
 from django.core.checks import CheckMessage
 from django.db.models import Expression, QuerySet
 
+from tenantfair import conf
 from tenantfair.compat import AnyTask, AnyTaskContext
 from tenantfair.conf import SETTING, Pool, get_settings, installed_frameworks
 from tenantfair.exceptions import ConfigurationError
@@ -45,6 +46,10 @@ class Framework:
 
     def check_deployment(self) -> list[CheckMessage]:
         """Return the further messages of `check --deploy`."""
+        return []
+
+    def ignored_keys(self) -> list[str]:
+        """Return a warning for each key of its options that has no effect."""
         return []
 
     def missing_names(self) -> list[str]:
@@ -177,6 +182,14 @@ class Lifecycle:
 def enabled() -> Mapping[str, Framework]:
     """Return the frameworks that the settings enable. Raises `ConfigurationError` if one cannot be loaded."""
     return {name: _load(name) for name in get_settings().frameworks}
+
+
+def ignored_keys() -> list[str]:
+    """Return a warning for each key without effect, in `TENANTFAIR` and in the options of the frameworks."""
+    return [
+        *conf.ignored_keys(),
+        *(each for framework in enabled().values() for each in framework.ignored_keys()),
+    ]
 
 
 def is_foreign(task_path: str) -> bool:

@@ -27,3 +27,27 @@ def unknown_keys(keys: Iterable[object], known: Collection[str]) -> str:
     """Return sentences about each of `keys` that is not known; empty if all are."""
     unknown = (shown(key) if not isinstance(key, str) else key for key in keys if key not in known)
     return " ".join(f"{shown(key)} is not a key. {suggestion(key, known)}" for key in unknown)
+
+
+def misspelt_keys(keys: Iterable[object], known: Collection[str]) -> str:
+    """Return `unknown_keys()` for those of `keys` that are a letter or two from a known one."""
+    unknown = (key for key in keys if isinstance(key, str) and key not in known)
+    typos = [key for key in unknown if any(_is_within(key.upper(), name.upper(), 2) for name in known)]
+    return unknown_keys(typos, known)
+
+
+def without_effect(setting: str, keys: Iterable[object], known: Collection[str]) -> list[str]:
+    """Return a warning for each of the `keys` of a setting that is not known."""
+    unknown = (key for key in keys if key not in known)
+    return [
+        f"{setting}[{shown(key)}] is not a key, and has no effect. {suggestion(key, known)}"
+        for key in unknown
+    ]
+
+
+def _is_within(one: str, other: str, edits: int) -> bool:
+    """Return whether at most `edits` letters must be added, removed or replaced to make the texts equal."""
+    while one and one[0] == other[:1]:
+        one, other = one[1:], other[1:]
+    choices = ((one[1:], other), (one, other[1:]), (one[1:], other[1:]))
+    return one == other or (edits > 0 and any(_is_within(*rests, edits - 1) for rests in choices))

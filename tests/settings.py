@@ -50,4 +50,5 @@ TEMPLATES = [
 
 TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend", "OPTIONS": {}}}
 
-TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 10}
+# Empty, so that tests can add to it.
+TENANTFAIR: dict[str, object] = {}

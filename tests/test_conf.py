@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 from django.test import override_settings
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from tenantfair.conf import Settings, get_settings, require_default_cap
+from tenantfair.conf import MAX_CAP, Settings, get_settings, ignored_keys
 from tenantfair.exceptions import ConfigurationError
 
 
@@ -21,17 +21,40 @@ def reading(**values: Any) -> Settings:
         return get_settings()
 
 
-def test_nothing_set_is_tenants_required_and_no_cap() -> None:
-    found = reading()
+def test_a_project_without_the_setting_gets_a_cap_and_a_reserve(settings):
+    del settings.TENANTFAIR
+    found = get_settings()
 
     assert (found.tenant_mode, found.engine, found.default_max_active_runs) == (
         "required",
         "tenant_fair",
-        None,
+        100,
     )
+    assert (found.concurrency, found.share, found.reserve, found.reserve_process) == (
+        20,
+        "slots",
+        "small",
+        True,
+    )
+    assert (found.retention, found.default_timeout) == ({}, None)
     assert found.heartbeat_seconds == found.lease_seconds / 4
-    with pytest.raises(ConfigurationError, match="DEFAULT_MAX_ACTIVE_RUNS"):
-        require_default_cap(found)
+
+
+@pytest.mark.parametrize("mode", ["single", "none"])
+def test_a_project_without_tenants_gets_neither(mode):
+    found = reading(TENANT_MODE=mode)
+
+    assert (found.default_max_active_runs, found.share, found.reserve_process) == (MAX_CAP, "starts", False)
+
+
+def test_none_is_a_choice_for_the_reserve_and_the_synchronous_connections():
+    found = reading(RESERVE=None, EVENT_LOOP_SYNC_CONNECTIONS=None, DEFAULT_MAX_ACTIVE_RUNS=None)
+
+    assert (found.reserve, found.event_loop_sync_connections, found.default_max_active_runs) == (
+        None,
+        None,
+        100,
+    )
 
 
 def test_no_tenants_means_the_legacy_engine_unless_another_is_named() -> None:
@@ -63,7 +86,7 @@ def test_no_tenants_means_the_legacy_engine_unless_another_is_named() -> None:
         ("TASK_MODULES", ["app.tasks", [1]]),
         ("TENANT_FROM_REQUEST", [1]),
         ("default_max_active_runs", [4]),
-        ("UNKNOWN", [1]),
+        ("CANCEL_GRACE", [None, -1]),
     ],
 )
 def test_a_value_that_cannot_work_is_refused_by_its_key(key: str, values: list[Any]) -> None:
@@ -117,11 +140,8 @@ def test_durations_and_rates_may_be_text():
     [
         ({"CONCURENCY": 4}, "TENANTFAIR: 'CONCURENCY' is not a key. Did you mean 'CONCURRENCY'?"),
         ({"retention": {}}, "Did you mean 'RETENTION'?"),
-        (
-            {"BURST": 1, "SHAER": 1},
-            "Did you mean 'DEFAULT_BURST'? 'SHAER' is not a key. Did you mean 'SHARE'?",
-        ),
-        ({"COLOUR": 1}, "'COLOUR' is not a key. See the settings reference."),
+        ({"POL": 1, "SHAER": 1}, "Did you mean 'POOL'? 'SHAER' is not a key. Did you mean 'SHARE'?"),
+        ({"CELLERY": {}}, "Did you mean 'CELERY'?"),
         (
             {"RETENTION": {"canceled": "7d"}},
             "['RETENTION']: 'canceled' is not a key. Did you mean 'cancelled'?",
@@ -137,6 +157,33 @@ def test_a_mistake_gets_its_likely_remedy(values, message):
         reading(**values)
 
     assert message in str(caught.value)
+
+
+@given(key=st.sampled_from([field.name.upper() for field in fields(Settings)][:-2]), data=st.data())
+def test_a_key_with_two_wrong_letters_is_a_typo(key, data):
+    for _ in range(2):
+        at, removed = data.draw(st.integers(0, len(key))), data.draw(st.integers(0, 1))
+        key = key[:at] + data.draw(st.sampled_from(["", "E", "_", "x"])) + key[at + removed :]
+    assume(not hasattr(Settings, key.lower()))
+
+    with pytest.raises(ConfigurationError, match="is not a key"):
+        reading(**{key: 1})
+
+
+@pytest.mark.parametrize(
+    ("key", "hint"),
+    [
+        ("BURST", "Did you mean 'DEFAULT_BURST'?"),
+        ("CONCURRENCY_MAX", "Did you mean 'CONCURRENCY'?"),
+        ("COLOUR", "See the settings reference."),
+        (7, "See the settings reference."),
+    ],
+)
+def test_any_other_unknown_key_has_no_effect_and_is_named(settings, key, hint):
+    settings.TENANTFAIR = {key: 1}
+
+    assert get_settings() == Settings()
+    assert ignored_keys() == [f"TENANTFAIR[{key!r}] is not a key, and has no effect. {hint}"]
 
 
 SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text() | st.binary() | st.timedeltas()
@@ -203,7 +250,11 @@ def test_the_legacy_engine_refuses_scheduling_settings(key: str, value: Any) -> 
 def test_a_single_tenant_gets_the_fair_engine_and_no_cap_unless_one_is_named() -> None:
     found = reading(TENANT_MODE="single")
 
-    assert (found.engine, found.has_tenants, require_default_cap(found)) == ("tenant_fair", False, 2**31 - 1)
+    assert (found.engine, found.has_tenants, found.default_max_active_runs) == (
+        "tenant_fair",
+        False,
+        2**31 - 1,
+    )
     assert reading(TENANT_MODE="single", DEFAULT_MAX_ACTIVE_RUNS=3).default_max_active_runs == 3
 
 

@@ -17,7 +17,7 @@ from tenantfair.conf import MAX_CAP
 # How long to wait for a child process beyond the time that its work needs.
 PATIENCE_SECONDS = 120.0
 _POLL_SECONDS = 0.1
-# What the quick start's DEFAULTS select.
+# The default concurrency and cap.
 THREADS, CAP = 20, 100
 
 

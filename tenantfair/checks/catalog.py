@@ -22,11 +22,6 @@ CHECKS: Final = {
             "Correct the named key; the settings reference lists all keys and their ranges.",
         ),
         Check(
-            "tenantfair.E002",
-            "No default cap is configured, so no worker would start.",
-            'Set "DEFAULTS": "0.9", or DEFAULT_MAX_ACTIVE_RUNS to the most active runs of one tenant.',
-        ),
-        Check(
             "tenantfair.E003",
             "The database is not PostgreSQL.",
             'Runs need PostgreSQL: set its "ENGINE" to "django.db.backends.postgresql".',
@@ -141,6 +136,11 @@ CHECKS: Final = {
             "tenantfair.W012",
             "An installed library no longer has an undocumented name that tenantfair uses.",
             "Upgrade tenantfair, or go back to the library's previous version.",
+        ),
+        Check(
+            "tenantfair.W013",
+            "settings.TENANTFAIR has an unknown key, which has no effect.",
+            "Correct the key, or remove it once no process of another release reads these settings.",
         ),
     )
 }

@@ -81,7 +81,6 @@ class Attempt:
         # The exceptions with which the task has ended.
         self.raised: list[BaseException] = []
         self.taken = 0
-        self._first_checkpoint = lease.checkpoint_seq
         self._first_state = lease.state
         # The checkpoints that have that state.
         self._unchanged = {lease.checkpoint_seq}
@@ -132,10 +131,7 @@ class Attempt:
         control = self.monitor.control
         match outcome:
             case runs.Yielded():
-                has_saved = self.lease.checkpoint_seq > self._first_checkpoint
-                return self._has_changed(outcome.state) or (
-                    has_saved and not get_settings().yield_needs_new_state
-                )
+                return self._has_changed(outcome.state)
             case runs.Snoozed():  # in answer to `should_yield()`, it is a yield with a delay
                 return not control.is_overdue and (not control.was_told or self._has_changed(outcome.state))
         return isinstance(outcome, runs.Waiting) and not control.is_overdue

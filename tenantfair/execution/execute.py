@@ -375,10 +375,7 @@ class _Execution:
             if ended and self.attempt.may_end_late(ended.outcome):
                 raise AttemptEnded(ended.outcome) from error
             if ended and isinstance(ended.outcome, Yielded):
-                error.add_note(
-                    "It has yielded, but its state is the one that the attempt began with. A checkpoint of"
-                    ' that state counts only while TENANTFAIR["YIELD_NEEDS_NEW_STATE"] is False.'
-                )
+                error.add_note("It has yielded, but its state is the one that the attempt began with.")
             raise
 
     def _was_stopped_as_lost(self) -> bool:

@@ -113,7 +113,7 @@ class Run(models.Model):
     kwargs = models.JSONField(_("keyword arguments"), default=dict, db_default=Value({}, models.JSONField()))
     state = models.JSONField(_("saved state"), null=True)
     result = models.JSONField(_("result"), null=True)
-    # With KEEP_PROGRESS, the task's progress at its last checkpoint or outcome.
+    # The task's progress at its last checkpoint or outcome.
     last_progress = added(models.JSONField(null=True))
     # The task and the options of the run that follows each end, and the id of the last such run.
     on_end = added(models.JSONField(null=True))

@@ -13,7 +13,7 @@ from django.db import OperationalError, transaction
 from django.db.models import Q
 
 from tenantfair import audit, databases, placement, policy, schema
-from tenantfair.conf import get_settings, require_default_cap
+from tenantfair.conf import get_settings
 from tenantfair.core import values
 from tenantfair.db import Database
 from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused
@@ -88,10 +88,8 @@ def _check_databases(route: Route) -> None:
             raise MoveRefused(f"a move commits its own steps, but a transaction is open on {alias!r}")
         if get_settings().engine == "legacy":
             raise InactiveEngine("legacy", ", which cannot hold a tenant")
-        if _is_unstarted(alias):
-            require_default_cap(get_settings())
-            if Run.objects.using(alias).filter(IS_CLAIMED).exists():
-                raise InactiveEngine("legacy", f" on {alias!r}, which cannot hold a tenant")
+        if _is_unstarted(alias) and Run.objects.using(alias).filter(IS_CLAIMED).exists():
+            raise InactiveEngine("legacy", f" on {alias!r}, which cannot hold a tenant")
     number = {"number": secrets.randbits(31)}
     with transaction.atomic(using=route.source):
         for database in (route.source_database, route.target_database):

@@ -11,7 +11,7 @@ from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases, schema
-from tenantfair.conf import Settings, get_settings, require_default_cap
+from tenantfair.conf import Settings, get_settings
 from tenantfair.db import Database
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy, WorkerStatus
@@ -61,7 +61,7 @@ def synchronize_for_test(database: Database) -> bool:
     Anywhere else a read must not switch the engine, because FIFO workers may be running.
     """
     settings = get_settings()
-    if not (database.in_test_case and settings.engine == "tenant_fair" and settings.default_max_active_runs):
+    if not (database.in_test_case and settings.engine == "tenant_fair"):
         return False
     is_from_settings = get_default(using=database.alias).cap == settings.default_max_active_runs
     return is_from_settings and _synchronize(database.alias, settings).switched
@@ -117,7 +117,7 @@ def standing(alias: str, settings: Settings) -> Standing | None:
 
 
 def _synchronize(alias: str, settings: Settings, digest: str | None = None) -> SyncResult:
-    cap = require_default_cap(settings) if settings.engine == "tenant_fair" else None
+    cap = settings.default_max_active_runs if settings.engine == "tenant_fair" else None
     schema.verify_unless_migrating(alias)
     database = Database(alias)
     stored = Policy.objects.using(alias).filter(id=1).first()

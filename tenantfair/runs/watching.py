@@ -45,7 +45,7 @@ _WAIT: Final = re.compile(_WAITING + "([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{1
 class Status:
     """How far a run or a batch is. It has no payloads, and its `repr` omits the message.
 
-    A run has the progress of its running attempt, or with `KEEP_PROGRESS` the last one. A batch
+    A run has the progress of its running attempt, or else the last one. A batch
     has the number of its finished members, and of all its members so far. `waits_for` says why a run is
     `scheduled` or `waiting`, and doesn't count in comparisons.
     """

@@ -36,7 +36,7 @@ def check(context: Context, running: Sequence[HeldLease]) -> None:
 def mark(context: Context, lost: Sequence[HeldLease]) -> None:
     """Mark leases as lost, unless their tasks have ended meanwhile."""
     lost = [held for held in lost if not (held.ended or held.monitor.lost.is_set())]
-    if lost and context.config.settings.cancel_grace is not None:
+    if lost:
         # A run that was interrupted or taken over gets no grace, because its next attempt would overlap.
         runs = Run.objects.using(context.config.using).filter(run_id__in=[held.lease.run_id for held in lost])
         others = set(runs.exclude(status=Run.Status.CANCELLED).values_list("run_id", flat=True))
@@ -53,7 +53,7 @@ def mark(context: Context, lost: Sequence[HeldLease]) -> None:
 def note_cancels(context: Context, claimed: Sequence[HeldLease]) -> None:
     """Set `follows_cancel` on the leases of a claim, which have their threads but are not launched yet."""
     settings, threads = context.config.settings, context.threads
-    if not claimed or settings.cancel_grace is None or not settings.has_tenants:
+    if not claimed or not settings.has_tenants:
         return
     # The heartbeat takes seconds to notice. A claim that only replaces a task that has ended saves the query.
     if threads.pool.idle < threads.kept or time.monotonic() - threads.pool.last_end > _REFILL_SECONDS:

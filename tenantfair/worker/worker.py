@@ -192,6 +192,7 @@ class Worker:
                 Database(alias).require_postgresql()
             preflight.check_libraries(self.config)
             preflight.check_interpreter(self.config)
+            preflight.check_keys(self.config)
             preflight.check_retention(self.config)
             preflight.check_lease(self.config)
             preflight.check_pools(self.config)

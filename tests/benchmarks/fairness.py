@@ -6,13 +6,13 @@ from functools import partial
 from statistics import median, quantiles
 from typing import NamedTuple
 
-from tenantfair.defaults import BY_VERSION
+from tenantfair.conf import Settings
 from tests.benchmarks import chart
-from tests.benchmarks.harness import README_SETTINGS, ROOT
+from tests.benchmarks.harness import ROOT
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.workers import read_log, running_worker, wait_until_ready
 
-THREADS = BY_VERSION[README_SETTINGS["DEFAULTS"]]["CONCURRENCY"]
+THREADS = Settings().concurrency
 FLOODS, MANY_FLOODS = 3, 8
 HASHED = [f"q{number}" for number in range(8)]
 CHART = ROOT / "docs/pictures/fairness.svg"

@@ -30,8 +30,7 @@ SERVER_OPTIONS = {
     # It would work for one side during the other side's round.
     "autovacuum": "off",
 }
-README_SETTINGS = {"DEFAULTS": "0.9"}
-# Those in the README of the last release.
+# The settings in the README of the last release.
 RELEASED_SETTINGS = {"DEFAULTS": "0.9"}
 
 
@@ -168,12 +167,13 @@ class WorkloadEnvironment:
 
     def release(self, **settings):
         """Return a client that runs the last release, with that release's migrations."""
-        return self._client(sys.executable, "ours", self._released(), BENCH_SETTINGS=json.dumps(settings))
+        chosen = json.dumps(RELEASED_SETTINGS | settings)
+        return self._client(sys.executable, "ours", self._released(), BENCH_SETTINGS=chosen)
 
     def quick_start(self, *, released=False, adapter="ours", python=sys.executable, **more):
         """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair."""
         variables = {
-            "BENCH_SETTINGS": json.dumps((RELEASED_SETTINGS if released else README_SETTINGS) | more),
+            "BENCH_SETTINGS": json.dumps((RELEASED_SETTINGS if released else {}) | more),
             "BENCH_DEFAULTS": "1",
         }
         return self._client(python, adapter, self._released() if released else ROOT, **variables)

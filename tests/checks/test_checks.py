@@ -95,18 +95,12 @@ def test_registering_twice_runs_each_check_once() -> None:
 
 
 @pytest.mark.parametrize(
-    "value", [{**FAIR, "LEASE_SECONDS": 0}, {**FAIR, "NO_SUCH_KEY": 1}, {**FAIR, "DATABASE": "nowhere"}, []]
+    "value", [{**FAIR, "LEASE_SECONDS": 0}, {**FAIR, "CONCURENCY": 1}, {**FAIR, "DATABASE": "nowhere"}, []]
 )
 def test_e001_settings_that_cannot_work(settings: Any, value: Any) -> None:
     settings.TENANTFAIR = value
 
     assert list(found(["default"])) == ["tenantfair.E001"]
-
-
-def test_e002_no_default_cap(settings: Any) -> None:
-    settings.TENANTFAIR = {}
-
-    assert '{"DEFAULTS": "0.9"}' in found()["tenantfair.E002"]
 
 
 def test_the_legacy_engine_needs_no_default_cap(settings: Any) -> None:
@@ -177,11 +171,17 @@ def test_e004_an_asynchronous_tenant_from_request(settings: Any) -> None:
     assert found()["tenantfair.E004"].endswith("is asynchronous")
 
 
-def test_e004_the_middleware_without_its_setting_is_reported_beside_e002(settings: Any) -> None:
-    settings.TENANTFAIR = {}
+def test_w013_a_key_of_another_release_has_no_effect(settings):
+    settings.TENANTFAIR = {"DEFAULTS": "0.9"}
+
+    assert list(found()) == ["tenantfair.W013"]
+    assert "TENANTFAIR['DEFAULTS'] is not a key, and has no effect" in found()["tenantfair.W013"]
+
+
+def test_e004_the_middleware_without_its_setting_is_reported(settings: Any) -> None:
     settings.MIDDLEWARE = ["tenantfair.middleware.TenantMiddleware"]
 
-    assert list(found()) == ["tenantfair.E002", "tenantfair.E004"]
+    assert list(found()) == ["tenantfair.E004"]
 
 
 def test_w004_the_backport_is_not_installed(monkeypatch: pytest.MonkeyPatch, settings: Any) -> None:

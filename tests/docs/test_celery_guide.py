@@ -238,7 +238,7 @@ def test_work_that_is_sent_at_once_takes_turns_within_the_limit_of_its_queue(tmp
 
 @pytest.mark.parametrize(("processes", "flag", "kept"), [(3, None, 0), (3, 1, 1), (4, None, 1), (8, None, 1)])
 def test_fewer_than_four_processes_have_a_reserve_only_on_request(settings, processes, flag, kept):
-    settings.TENANTFAIR = {"DEFAULTS": "0.9"}
+    settings.TENANTFAIR = {}
     config = Worker(pool="processes", concurrency=processes, reserve=flag).config
 
     assert config.reserve_under("slots") == kept

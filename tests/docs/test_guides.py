@@ -27,7 +27,7 @@ FILES = {
             'MIDDLEWARE = ["django.contrib.sessions.middleware.SessionMiddleware"]',
             'MIDDLEWARE += ["django.contrib.auth.middleware.AuthenticationMiddleware"]',
             'ROOT_URLCONF, ALLOWED_HOSTS = "shop.urls", ["testserver"]',
-            'TENANTFAIR = {"DEFAULTS": "0.9", "RESERVE_PROCESS": False}',
+            'TENANTFAIR = {"RESERVE_PROCESS": False}',
             python("tasks/tenants.md", "For requests")[1],
             URL_SETTING,
             *python("on-call/monitoring.md", "A complete `LOGGING`"),

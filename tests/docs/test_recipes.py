@@ -142,7 +142,7 @@ def test_a_mail_passes_the_reports_of_the_first_periodic_example(settings, turns
     tenants = [f"tenant-{number:02}" for number in range(40)]
     with files_of("tasks/periodic.md"):
         sys.modules["shop.tasks"].active_tenants = lambda: tenants
-        chosen = settings.TENANTFAIR | {"DEFAULTS": "0.9"}
+        chosen = dict(settings.TENANTFAIR)
         chosen["PERIODIC"] = {"morning-report": chosen["PERIODIC"]["morning-report"]}
         with override_settings(TENANTFAIR=chosen if turns is None else chosen | {"QUEUE_TURNS": turns}):
             drain(now="0s")

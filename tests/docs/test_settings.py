@@ -4,7 +4,6 @@ import re
 from dataclasses import fields
 from typing import Any
 
-import pytest
 from django.test import override_settings
 
 from tenantfair import conf, exceptions
@@ -34,16 +33,9 @@ def as_written(settings: conf.Settings) -> dict[str, str]:
     }
 
 
-@pytest.mark.parametrize(("column", "given"), [(1, {"DEFAULTS": "0.9"}), (2, {})])
-def test_the_settings_tables_list_every_key_once_with_its_default(column: int, given: dict[str, str]) -> None:
-    shown = [(code(row[0])[0], code(row[column])[0].removesuffix(".0")) for row in settings_rows()]
-    with override_settings(TENANTFAIR=given):
-        assert sorted(shown) == sorted(as_written(conf.get_settings()).items())
-
-
-def test_the_settings_that_the_quick_start_changes_are_bold() -> None:
-    for key, quick_start, plain, *_ in settings_rows():
-        assert quick_start.startswith("**") == (code(quick_start) != code(plain)), key
+def test_the_settings_tables_list_every_key_once_with_its_default() -> None:
+    shown = [(code(row[0])[0], code(row[1])[0].removesuffix(".0")) for row in settings_rows()]
+    assert sorted(shown) == sorted(as_written(conf.get_settings()).items())
 
 
 def test_the_ranges_of_the_settings_are_those_in_force() -> None:
@@ -51,7 +43,7 @@ def test_the_ranges_of_the_settings_are_those_in_force() -> None:
     ranges = {
         code(row[0])[0]: found.groups()
         for row in settings_rows()
-        if (found := re.fullmatch(r"([\d.]+)\.\.([\d.]+)", row[3]))
+        if (found := re.fullmatch(r"([\d.]+)\.\.([\d.]+)", row[2]))
     }
     assert ranges
     for key, (low, high) in ranges.items():

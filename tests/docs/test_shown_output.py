@@ -35,7 +35,7 @@ def assert_as_shown(page, heading, without=()):
 
 @pytest.fixture(autouse=True)
 def _five_due_runs(settings):
-    settings.TENANTFAIR = {"DEFAULTS": "0.9", "DEFAULT_MAX_ACTIVE_RUNS": 10}
+    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 10}
     policy.synchronize()
     runs.enqueue_many(runs.NewRun(task=add, args=[1], tenant_id="acme") for _ in range(5))
 

@@ -16,9 +16,8 @@ import psycopg
 import pytest
 from django.db import connection
 
-from example_project import settings
 from example_project.demo.engines import CAP, QUICK_START, THREADS
-from tenantfair.defaults import BY_VERSION
+from tenantfair.conf import Settings
 
 pytestmark = pytest.mark.slow
 
@@ -57,13 +56,11 @@ def row(output: str, name: str, pattern: str) -> list[float]:
     return [float(number) for number in found.groups()]
 
 
-def test_the_demo_has_the_quick_starts_settings() -> None:
-    version = settings.TENANTFAIR["DEFAULTS"]
-    varied = {"CONCURRENCY": THREADS, "DEFAULT_MAX_ACTIVE_RUNS": CAP, "SHARE": QUICK_START.share}
+def test_the_demo_has_the_default_settings() -> None:
+    default = Settings()
 
-    assert f'TENANTFAIR = {{"DEFAULTS": "{version}"}}' in (ROOT / "README.md").read_text()
-    assert varied.items() <= BY_VERSION[version].items()
-    assert settings.TENANTFAIR.keys() & BY_VERSION[version].keys() <= varied.keys()
+    assert default.concurrency == THREADS
+    assert (default.default_max_active_runs, default.share) == (CAP, QUICK_START.share)
 
 
 @pytest.mark.alone

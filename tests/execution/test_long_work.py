@@ -86,7 +86,7 @@ def reporting(context, end):
 
 @pytest.fixture(autouse=True)
 def _settings(settings):
-    settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 60, "KEEP_PROGRESS": True}
+    settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 60}
     policy_in_force()
 
 
@@ -113,21 +113,13 @@ def test_any_other_late_end_is_a_timeout(saves, end):
 
 @pytest.mark.parametrize("how", ["yield", "snooze", "checkpoint", "there and back"])
 def test_a_task_whose_state_stays_the_same_times_out(settings, how):
-    settings.TENANTFAIR = {"DEFAULTS": "0.6"}
+    settings.TENANTFAIR = {}
     run_id = polling.using(tenant="acme").enqueue(how).id
     for _ in range(2):
         runs.finish([execute(*claim().leases)])
     (error,) = runs.get(run_id).errors
     assert error["exception_class_path"].endswith("TaskTimeout")
-    assert ("YIELD_NEEDS_NEW_STATE" in error["traceback"]) is (how != "snooze")
-
-
-@pytest.mark.parametrize(("how", "state"), [("checkpoint", "ready"), ("yield", "failed")])
-def test_without_the_setting_any_new_checkpoint_counts(how, state):
-    run_id = polling.using(tenant="acme").enqueue(how).id
-    for _ in range(2):
-        runs.finish([execute(*claim().leases)])
-    assert runs.get(run_id).state == state
+    assert ("It has yielded" in error["traceback"]) is (how != "snooze")
 
 
 @pytest.mark.parametrize("end", ["completed", "waiting", "scheduled"])

@@ -99,7 +99,7 @@ def test_code_that_calls_a_command_keeps_its_transaction() -> None:
     assert Run.objects.count() == 1
 
 
-@pytest.mark.parametrize("broken", [{}, {"CONCURRENCY": 0}], ids=str)
+@pytest.mark.parametrize("broken", [{"CONCURENCY": 1}, {"CONCURRENCY": 0}], ids=str)
 def test_a_worker_that_reloads_exits_78_for_settings_that_cannot_work(
     broken: dict[str, Any], settings: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -110,16 +110,3 @@ def test_a_worker_that_reloads_exits_78_for_settings_that_cannot_work(
 
     assert code == 78
     assert "TENANTFAIR" in said
-
-
-@pytest.mark.parametrize(("limit", "reload"), [("--ma", "--r"), ("--max", "--re"), ("--max-", "--rel")])
-def test_released_abbreviations_of_the_workers_flags_still_work(limit: str, reload: str) -> None:
-    options = (
-        tenantfair_worker.Command().create_parser("manage.py", "worker").parse_args([limit, "3", reload])
-    )
-
-    assert (options.max_tasks, options.reload) == (3, True)
-
-
-def test_the_released_abbreviation_of_the_event_loop_still_works():
-    assert tenantfair_worker.Command().create_parser("manage.py", "worker").parse_args(["--e"]).event_loop

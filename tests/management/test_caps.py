@@ -46,16 +46,17 @@ def test_list_shows_the_default_and_every_override(initialised: None) -> None:
 
     assert [row.split() for row in run("list").splitlines()] == [
         ["TENANT", "CAP", "VERSION"],
-        ["(default)", "10", "1"],
+        ["(default)", "100", "1"],
         ["(tenantless)", "2", "1"],
         ["acme", "3", "1"],
         ["zeta", "5", "1"],
+        ["share:", "slots"],
     ]
     listed = document("list", "--limit", "2")
     assert listed["default"] == {
         "mode": "tenant_fair",
-        "cap": 10,
-        "configured": 10,
+        "cap": 100,
+        "configured": 100,
         "scan_budget": 32,
         "version": 1,
     }
@@ -86,11 +87,11 @@ def test_reset_inherits_again(initialised: None) -> None:
 
 
 def test_default_shows_and_sets(initialised: None) -> None:
-    assert document("default")["cap"] == 10
+    assert document("default")["cap"] == 100
     assert document("default", "3", "--expected-version", "1")["cap"] == 3
     assert run("default").split() == [
         *("MODE", "CAP", "CONFIGURED", "SCAN", "BUDGET", "VERSION"),
-        *("tenant_fair", "3", "10", "32", "2"),
+        *("tenant_fair", "3", "100", "32", "2"),
     ]
 
 
@@ -136,17 +137,10 @@ def test_a_stale_version_of_an_override_exits_1_and_changes_nothing(
     assert list(Partition.objects.values()) == before
 
 
-@pytest.mark.parametrize("arguments", [["set", "acme", "3"], ["reset", "acme"], ["budget", "64"]])
-def test_without_any_default_cap_all_but_the_default_exit_1(arguments: list[str], settings: Any) -> None:
-    settings.TENANTFAIR = {}
-
-    assert exit_code(*arguments) == 1
-
-
 def test_caps_set_before_the_first_worker_hold_after_its_start() -> None:
     run("set", "acme", "3")
     run("budget", "64")
-    assert (policy.get_default().cap, policy.get_default().mode) == (10, "legacy")
+    assert (policy.get_default().cap, policy.get_default().mode) == (100, "legacy")
 
     policy.synchronize()
 

@@ -44,13 +44,14 @@ def test_the_table_shows_scopes_at_work_and_with_overrides_in_ring_order(initial
     make_run(None)
     policy.put_override("acme", 3)
 
-    header, columns, *rows = run().splitlines()
+    header, share, columns, *rows = run().splitlines()
 
-    assert header == "mode tenant_fair, default cap 10, version 1, scan budget 32"
+    assert header == "mode tenant_fair, default cap 100, version 1, scan budget 32"
+    assert share == "share: slots"
     assert columns.split()[:6] == ["TENANT", "CAP", "SOURCE", "DUE", "RUNNING", "UNFINISHED"]
     assert [row.split()[:4] for row in rows] == [
-        ["zeta", "10", "default", "1"],
-        ["(tenantless)", "10", "default", "1"],
+        ["zeta", "100", "default", "1"],
+        ["(tenantless)", "100", "default", "1"],
         ["acme", "3", "override", "0"],
     ]
 
@@ -94,7 +95,7 @@ def test_the_json_document_carries_every_field(initialised: None) -> None:
     }
     assert wait > 0
     assert position > 0
-    assert document["policy"]["cap"] == 10
+    assert document["policy"]["cap"] == 100
 
 
 def test_no_output_carries_a_claim_token(initialised: None) -> None:
@@ -168,9 +169,9 @@ def test_a_schema_of_another_shape_exits_78() -> None:
 
 
 def test_settings_that_cannot_work_exit_78(settings: Any) -> None:
-    settings.TENANTFAIR = {"NO_SUCH_KEY": 1}
+    settings.TENANTFAIR = {"CONCURENCY": 1}
 
-    with pytest.raises(CommandError, match="NO_SUCH_KEY") as caught:
+    with pytest.raises(CommandError, match="CONCURENCY") as caught:
         run()
 
     assert caught.value.returncode == 78

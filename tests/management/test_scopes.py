@@ -56,7 +56,7 @@ def test_reset_says_that_there_is_no_such_tenant():
 
 def test_the_option_tenant_never_means_tenantless():
     run("caps", "set", "--tenant", "acme", "3")
-    assert run("inspect", "--tenant", "acme")[0].splitlines()[2].split()[:2] == ["acme", "3"]
+    assert run("inspect", "--tenant", "acme")[0].splitlines()[-1].split()[:2] == ["acme", "3"]
     run("caps", "reset", "--tenant", "acme")
 
     for arguments in (["set", "--tenant", "42"], ["reset", "--tenant"]):
@@ -77,11 +77,12 @@ def test_columns_stay_aligned_and_labels_distinct():
 
     assert run("caps", "list")[0].splitlines() == [
         "TENANT          CAP  VERSION",
-        "(default)        10        1",
+        "(default)       100        1",
         "(tenantless)      3        1",
         '"(tenantless)"    3        1',
         '"a\\u202e"         3        1',
         "株式会社          3        1",
+        "share: slots",
     ]
 
 

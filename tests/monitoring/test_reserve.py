@@ -99,12 +99,8 @@ def test_a_quiet_tenant_without_a_start_is_stalled(parent, cause):
     assert stalled() == ([("quiet", cause)], True)
 
 
-@pytest.mark.parametrize(
-    ("table", "busy", "is_named"),
-    [("0.9", 4, True), ("0.8", 4, True), ("0.8", 3, False), ("0.6", 4, False), (None, 4, False)],
-)
-def test_a_full_reserve_is_named_with_its_flag_to_new_projects(settings, table, busy, is_named):
-    settings.TENANTFAIR = settings.TENANTFAIR | {"DEFAULTS": table}
+@pytest.mark.parametrize(("busy", "is_named"), [(4, True), (3, False)])
+def test_a_full_reserve_is_named_with_its_flag(busy, is_named):
     WorkerStatus.objects.update(busy=busy)
     run_id = enqueue("quiet")
 

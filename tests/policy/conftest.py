@@ -5,5 +5,5 @@ from tenantfair import policy
 
 @pytest.fixture
 def initialised() -> None:
-    """A domain as a first worker start with a cap of 10 leaves it."""
+    """A domain as a first worker start with the default settings leaves it."""
     policy.synchronize()

@@ -17,7 +17,7 @@ WRITES = [
     (partial(policy.configure, "acme", rate="1/h", burst=2), 2),
     (partial(policy.pause, "acme"), 0),
     (partial(policy.limit_queue, "default", cap=4), 4),
-    (partial(policy.put_scan_budget, 64), 10),
+    (partial(policy.put_scan_budget, 64), 12),
     (policy.pause_domain, 0),
 ]
 
@@ -26,7 +26,7 @@ WRITES = [
 @pytest.mark.parametrize(("write", "starts"), WRITES)
 def test_the_limit_holds_once_a_worker_starts(write, starts, version):
     write(expected_version=version)
-    assert (policy.get_default().cap, policy.get_default().mode) == (10, "legacy")
+    assert (policy.get_default().cap, policy.get_default().mode) == (100, "legacy")
 
     policy.synchronize()
     queue("acme", 12)

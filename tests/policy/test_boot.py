@@ -55,7 +55,7 @@ def script_on(alias: str, statement: str) -> None:
 
 
 # The stored row, as changes to a pristine one, and what a start with the configured cap makes of it.
-INITIALISED = {"initialized_at": PAST, "policy_version": 4}
+INITIALISED = {"initialized_at": PAST, "policy_version": 4, "share": "slots"}
 TABLE: dict[str, tuple[dict[str, Any] | None, dict[str, Any]]] = {
     "missing": (None, {"max_active": 7, "policy_version": 1}),
     "pristine": ({}, {"max_active": 7, "policy_version": 1}),
@@ -192,14 +192,12 @@ def test_a_start_refuses_another_shape_before_it_touches_the_policy(damage: str,
 @pytest.mark.parametrize(
     "asked",
     [
-        {},
         {"TENANT_MODE": "required", "ENGINE": "legacy", "DEFAULT_MAX_ACTIVE_RUNS": 7},
         {"DEFAULT_MAX_ACTIVE_RUNS": 0},
         {"DEFAULT_MAX_ACTIVE_RUNS": 2_147_483_648},
         {"DEFAULT_MAX_ACTIVE_RUNS": True},
         {"DEFAULT_MAX_ACTIVE_RUNS": "7"},
-        {"DEFAULT_MAX_ACTIVE_RUNS": 7, "DEFAULT_CAP": 7},
-        {"TENANT_MODE": "none", "ENGINE": "tenant_fair"},
+        {"DEFAULT_MAX_ACTIVE_RUN": 7},
     ],
 )
 def test_a_start_refuses_settings_that_cannot_work(configured: Any, asked: dict[str, Any]) -> None:
@@ -209,15 +207,6 @@ def test_a_start_refuses_settings_that_cannot_work(configured: Any, asked: dict[
         policy.synchronize()
 
     assert stored()["policy_version"] == 0
-
-
-def test_without_a_configured_cap_the_error_prints_the_line_to_paste(configured: Any) -> None:
-    configured.TENANTFAIR = {}
-
-    with pytest.raises(ConfigurationError) as caught:
-        policy.synchronize()
-
-    assert 'TENANTFAIR = {"DEFAULTS": "0.9"}' in str(caught.value)
 
 
 def test_lease_and_attempts_follow_the_settings(configured: Any) -> None:

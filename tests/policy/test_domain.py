@@ -100,7 +100,7 @@ def test_a_stale_put_default_does_not_put_a_missing_row_back() -> None:
 def test_the_scan_budget_is_written_by_compare_and_set(initialised: None) -> None:
     found = policy.put_scan_budget(64, expected_version=1)
 
-    assert (found.scan_budget, found.version, found.cap) == (64, 2, 10)
+    assert (found.scan_budget, found.version, found.cap) == (64, 2, 100)
     with unchanged(), pytest.raises(StaleVersion):
         policy.put_scan_budget(128, expected_version=1)
 
@@ -111,8 +111,8 @@ def test_a_scan_budget_is_an_integer_in_range(initialised: None, budget: Any) ->
         policy.put_scan_budget(budget)
 
 
-def test_without_any_default_cap_only_the_default_can_be_written(settings: Any) -> None:
-    settings.TENANTFAIR = {}
+def test_under_fifo_settings_no_write_stores_a_default_cap(settings: Any) -> None:
+    settings.TENANTFAIR = {"TENANT_MODE": "none"}
     for write in (
         lambda: policy.put_override("acme", 3),
         lambda: policy.reset_override("acme"),

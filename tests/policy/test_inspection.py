@@ -77,7 +77,7 @@ def test_an_unknown_scope_reads_as_zeros_and_is_not_created(initialised: None) -
     with unchanged():
         found = policy.inspect("nobody")
 
-    assert (found.cap, found.source, found.override_version, found.unfinished) == (10, "default", 0, 0)
+    assert (found.cap, found.source, found.override_version, found.unfinished) == (100, "default", 0, 0)
     assert (found.queued, found.admitted_ready, found.admitted_claimed, found.debt) == (0, 0, 0, 0)
     assert (found.ring_position, found.admission_epoch) == (None, 0)
 

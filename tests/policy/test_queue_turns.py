@@ -17,7 +17,7 @@ pytestmark = pytest.mark.django_db
 @pytest.fixture(autouse=True)
 def deploy(db, settings):
     def deploy(**keys):
-        settings.TENANTFAIR = {"DEFAULTS": "0.8", "QUEUE_TURNS": ["slow"], **keys}
+        settings.TENANTFAIR = {"QUEUE_TURNS": ["slow"], **keys}
         return policy.synchronize()
 
     settings.TASKS = {"default": settings.TASKS["default"] | {"QUEUES": ["default", "slow", "mail"]}}

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 from django.db import transaction
-from django.test import override_settings
 
 from tenantfair import policy, runs
 from tenantfair.exceptions import (
@@ -19,7 +18,6 @@ from tenantfair.exceptions import (
     InvalidOption,
     InvalidTenant,
     InvalidVersion,
-    NotInitialized,
     StaleVersion,
 )
 from tenantfair.models import Partition, Policy, Schedule
@@ -316,9 +314,7 @@ def test_every_write_is_compare_and_set_and_is_no_change_of_a_cap(
 
 
 @pytest.mark.parametrize("write", WRITES)
-def test_writes_need_a_default_cap_but_no_worker_and_survive_its_start(write):
-    with override_settings(TENANTFAIR={}), pytest.raises(NotInitialized):
-        write()
+def test_writes_need_no_worker_and_survive_its_start(write):
     policy.put_default(4)
     write()
     partitions, default = stored()[0], policy.get_default()
@@ -388,18 +384,18 @@ def test_a_pause_holds_work_back_until_it_is_resumed(initialised, pause, resume,
 
 def test_the_settings_reach_the_policy_and_drain_obeys_them(settings):
     plain = settings.TENANTFAIR
-    options = {"SHARE": "slots", "DEFAULT_RATE": "1/day", "DEFAULT_BURST": 2, "QUEUE_CAPS": {"mail": 3}}
+    options = {"SHARE": "starts", "DEFAULT_RATE": "1/day", "DEFAULT_BURST": 2, "QUEUE_CAPS": {"mail": 3}}
     settings.TENANTFAIR = plain | options
     queue("a", 5)
     assert len(drain()) == 2
     found = policy.get_default()
-    assert (found.share, found.rate, found.burst, found.queue_caps) == ("slots", "1/d", 2, {"mail": 3})
+    assert (found.share, found.rate, found.burst, found.queue_caps) == ("starts", "1/d", 2, {"mail": 3})
     assert (policy.inspect("a").rate, policy.inspect("a").burst) == ("1/d", 2)
     assert not policy.synchronize().changed
     settings.TENANTFAIR = plain
     assert len(drain()) == 3
     found = policy.get_default()
-    assert (found.share, found.rate, found.burst, found.queue_caps) == ("starts", None, None, {})
+    assert (found.share, found.rate, found.burst, found.queue_caps) == ("slots", None, None, {})
 
 
 @pytest.mark.slow

@@ -108,11 +108,12 @@ def claimed_lease(**columns: Any) -> Lease:
 
 
 def policy_in_force(**columns: Any) -> Policy:
-    """Put the domain into mode tenant_fair with a cap of 10, or as `columns` say."""
+    """Put the domain into mode tenant_fair with an edited cap of 10, or as `columns` say."""
     values = {
         "admission_mode": "tenant_fair",
         "max_active": 10,
-        "configured_max_active": 10,
+        "configured_max_active": get_settings().default_max_active_runs,
+        "share": get_settings().share,
         "policy_version": 1,
         "initialized_at": DatabaseClock(),
         "settings_digest": settings_digest(get_settings()),

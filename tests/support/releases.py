@@ -19,6 +19,7 @@ COMMITS = {
     "0.8.0": "b45fb152",
     "0.9.0": "76156916",
     "0.9.1": "bdd5e26f",
+    "0.10.0": "4aaa6359",
 }
 LAST_MIGRATIONS = {
     "0.1.0": "0002",
@@ -31,6 +32,7 @@ LAST_MIGRATIONS = {
     "0.8.0": "0024",
     "0.9.0": "0026",
     "0.9.1": "0026",
+    "0.10.0": "0029",
 }
 # The project of each in tests/install/released.
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}

@@ -105,7 +105,7 @@ def test_a_single_command_keeps_its_timing():
     ("keys", "processes", "size"), [({}, None, 2), ({}, 4, 5), ({"RESERVE_PROCESS": False}, 4, 4)]
 )
 def test_a_commands_size_includes_its_reserve(settings, keys, processes, size):
-    settings.TENANTFAIR = {"DEFAULTS": "0.9", **keys}
+    settings.TENANTFAIR = keys
     with open_shared_file() as board:
         assert Worker(place=Place(board.fileno(), processes, is_reserve=False)).config.command_size == size
 

@@ -48,8 +48,8 @@ class Rig:
 
 
 @pytest.fixture
-def rig(request, settings):
-    settings.TENANTFAIR = {"DEFAULTS": "0.6", "CANCEL_GRACE": getattr(request, "param", "1h")}
+def rig(settings):
+    settings.TENANTFAIR = {"CANCEL_GRACE": "1h"}
     policy.synchronize()
     return Rig()
 
@@ -62,9 +62,8 @@ def test_a_cancelled_task_is_asked_at_once_and_forced_after_its_grace(rig):
     assert rig.stuck_after(700) == [held]
 
 
-@pytest.mark.parametrize(("rig", "how"), [("1h", runs.interrupt), (None, runs.cancel)], indirect=["rig"])
-def test_there_is_no_grace_for_a_run_that_starts_again_or_without_the_setting(rig, how):
-    rig.lose(held := rig.start(), how)
+def test_there_is_no_grace_for_a_run_that_starts_again(rig):
+    rig.lose(held := rig.start(), runs.interrupt)
 
     assert rig.stuck_after(4) == [held]
 

@@ -335,8 +335,7 @@ def test_a_write_that_fails_costs_no_run_and_is_repeated(fault, event, monkeypat
     assert (event == "report_not_granted") == ("tenantfair_progress TO progress_worker" in caplog.text)
 
 
-def test_a_run_that_is_cancelled_while_it_executes_can_keep_its_progress(settings):
-    settings.TENANTFAIR = settings.TENANTFAIR | {"KEEP_PROGRESS": True}
+def test_a_run_that_is_cancelled_while_it_executes_keeps_its_progress():
     run_id, gate = start(worker_tasks.report_in_thread)
     with running(worker()):
         until_shown(run_id, 3, 10, "booking")

@@ -102,7 +102,7 @@ def test_a_worker_with_a_reserve_runs_a_lone_tenant_on_the_other_threads(setting
     [
         (LEGACY, ["--queue=mail"], "FIFO engine serves all queues"),
         (LEGACY, ["--reserve=1"], "tenant_fair"),
-        ({"DEFAULT_MAX_ACTIVE_RUNS": 10}, ["--reserve=1"], 'SHARE"] = "slots"'),
+        ({"SHARE": "starts"}, ["--reserve=1"], 'SHARE"] = "slots"'),
         (SLOTS, ["--reserve=4", "--concurrency=4"], "below the concurrency, which is 4"),
     ],
 )

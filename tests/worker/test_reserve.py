@@ -21,13 +21,6 @@ from tests.worker import worker_tasks
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-SLOTS = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"}
-
-
-@pytest.fixture(autouse=True)
-def shared_slots(settings):
-    settings.TENANTFAIR = SLOTS
-
 
 def enqueue(tenant, count=1, task=tasks.echo, **options):
     return runs.enqueue_many([runs.NewRun(task=task, tenant_id=tenant, **options) for _ in range(count)])
@@ -36,14 +29,15 @@ def enqueue(tenant, count=1, task=tasks.echo, **options):
 @pytest.mark.parametrize(
     ("changes", "options", "kept"),
     [
-        ({}, {}, 1),
-        ({}, {"concurrency": 3}, 0),
+        ({}, {}, 3),
+        ({}, {"concurrency": 2}, 1),
+        ({"RESERVE": None}, {"concurrency": 3}, 0),
         ({}, {"concurrency": 4}, 1),
-        ({}, {"concurrency": 29}, 2),
-        ({}, {"concurrency": 1000, "event_loop": True}, 100),
+        ({"RESERVE": None}, {"concurrency": 29}, 2),
+        ({}, {"concurrency": 1000, "event_loop": True}, 10),
         ({}, {"reserve": 0}, 0),
         ({"RESERVE": 0}, {}, 0),
-        ({"RESERVE": None}, {}, 1),
+        ({"RESERVE": None}, {}, 2),
         ({"RESERVE": 3}, {}, 3),
         ({"RESERVE": 3}, {"reserve": 0}, 0),
         ({"SHARE": "starts"}, {}, 0),
@@ -51,15 +45,15 @@ def enqueue(tenant, count=1, task=tasks.echo, **options):
         ({"TENANT_MODE": "single", "RESERVE": 3}, {}, 0),
     ],
 )
-def test_the_reserve_is_the_option_or_the_setting_or_a_tenth(settings, changes, options, kept):
-    settings.TENANTFAIR = SLOTS | changes
+def test_the_reserve_is_the_option_or_the_setting(settings, changes, options, kept):
+    settings.TENANTFAIR = changes
 
     assert Worker(**options).config.reserve_under(get_settings().share) == kept
 
 
 @pytest.mark.parametrize("value", [-1, True, "1", 0.1, 1000])
 def test_the_setting_is_a_number_of_threads(settings, value):
-    settings.TENANTFAIR = SLOTS | {"RESERVE": value}
+    settings.TENANTFAIR = {"RESERVE": value}
 
     with pytest.raises(ConfigurationError, match=r"RESERVE.* must be an integer"):
         get_settings()
@@ -69,7 +63,7 @@ def test_the_setting_is_a_number_of_threads(settings, value):
     ("changes", "remedy"), [({"SHARE": "starts"}, '"slots"'), ({"CONCURRENCY": 2}, "below the concurrency")]
 )
 def test_a_setting_that_cannot_work_ends_the_start(settings, changes, remedy):
-    settings.TENANTFAIR = SLOTS | {"RESERVE": 2} | changes
+    settings.TENANTFAIR = {"RESERVE": 2} | changes
 
     with pytest.raises(CommandError, match=f"RESERVE.*{remedy}"):
         call_command("tenantfair_worker", "--batch", verbosity=0)
@@ -86,14 +80,14 @@ def test_a_setting_that_cannot_work_ends_the_start(settings, changes, remedy):
 )
 def test_quiet_tenants_complete_beside_endless_runs(task, options):
     gate = str(uuid4())
-    enqueue("acme", 12, task, args=[gate])
+    enqueue("acme", 22, task, args=[gate])
 
     with running(Worker(**options)):
         GATES.wait(f"{gate} started")
         for number in range(5):
             enqueue(f"quiet-{number}", 2)
         until(lambda: Run.objects.filter(status="completed").count() == 10, "the quiet runs complete")
-        assert Run.objects.filter(tenant_id="acme", started_at__isnull=False).count() == 9
+        assert Run.objects.filter(tenant_id="acme", started_at__isnull=False).count() == 17
         GATES[gate].set()
 
 
@@ -110,13 +104,13 @@ def test_runs_that_were_given_back_or_are_taken_over_leave_the_reserve_and_all_s
 
     with DispatcherRig(threads=10) as rig:
         rig.until_polled()
-        assert [lease.work_class for lease in rig.launched] == [work_class] * 9
-        for count in (10, 11, 12):
+        assert [lease.work_class for lease in rig.launched] == [work_class] * 8
+        for count in (9, 10, 11, 12):
             rig.exit_one()
             rig.until_launched(count)
 
     # One claim for each thread that was freed: the runs that are held back cause none.
-    assert (len(rig.live), rig.demands) == (9, [10, 2, 2, 2])
+    assert (len(rig.live), rig.demands) == (8, [10, 3, 3, 3, 3])
 
 
 def test_each_worker_keeps_its_reserve_from_a_group_and_from_a_weight():
@@ -129,7 +123,7 @@ def test_each_worker_keeps_its_reserve_from_a_group_and_from_a_weight():
     for _ in range(2):
         with DispatcherRig(threads=10) as rig:
             rig.until_polled()
-        assert len(rig.launched) == 9
+        assert len(rig.launched) == 8
 
 
 def test_a_batch_drains_a_tenant_that_borrows_on_another_worker():
@@ -142,15 +136,15 @@ def test_a_batch_drains_a_tenant_that_borrows_on_another_worker():
     assert Run.objects.filter(status="completed").count() == 20
 
 
-@pytest.mark.parametrize(("own", "newer", "kept"), [("starts", "slots", [0, 1]), ("slots", "starts", [1, 0])])
+@pytest.mark.parametrize(("own", "newer", "kept"), [("starts", "slots", [0, 2]), ("slots", "starts", [2, 0])])
 def test_the_reserve_follows_the_share_in_force(settings, own, newer, kept):
-    settings.TENANTFAIR = SLOTS | {"SHARE": own}
+    settings.TENANTFAIR = {"SHARE": own}
     state = worker_context(threads=10).state
     state.limits.write(may_go_back=True)
     state.watch()
     before = state.threads.kept
 
-    settings.TENANTFAIR = SLOTS | {"SHARE": newer}
+    settings.TENANTFAIR = {"SHARE": newer}
     policy.synchronize()
     state.watch()
 
@@ -159,22 +153,22 @@ def test_the_reserve_follows_the_share_in_force(settings, own, newer, kept):
 
 @pytest.mark.parametrize(("concurrency", "kept"), [(None, 10), (40, 10), (10, 5), (3, 1), (1, 0)])
 def test_a_worker_too_small_for_the_setting_reserves_the_same_fraction(settings, concurrency, kept):
-    settings.TENANTFAIR = SLOTS | {"CONCURRENCY": 20, "RESERVE": 10}
+    settings.TENANTFAIR = {"CONCURRENCY": 20, "RESERVE": 10}
 
     assert Worker(concurrency=concurrency).config.reserve_under("slots") == kept
 
 
 @pytest.mark.parametrize(
-    ("table", "pool", "kept"),
+    ("size", "pool", "kept"),
     [
-        ("0.6", "threads", [0, 1, 5, 5, 10, 10]),
-        ("0.8", "threads", [0, 1, 2, 2, 3, 10]),
-        ("0.6", "processes", [0, 0, 1, 1, 2, 20]),
-        ("0.8", "processes", [0, 0, 1, 1, 2, 20]),
+        ("auto", "threads", [0, 1, 5, 5, 10, 10]),
+        ("small", "threads", [0, 1, 2, 2, 3, 10]),
+        ("auto", "processes", [0, 0, 1, 1, 2, 20]),
+        ("small", "processes", [0, 0, 1, 1, 2, 20]),
     ],
 )
-def test_with_an_automatic_reserve_more_threads_never_give_a_lone_tenant_fewer(settings, table, pool, kept):
-    settings.TENANTFAIR = {"DEFAULTS": table}
+def test_with_an_automatic_reserve_more_threads_never_give_a_lone_tenant_fewer(settings, size, pool, kept):
+    settings.TENANTFAIR = {"RESERVE": size}
     config = Worker(pool=pool).config
     reserves = {
         threads: replace(config, concurrency=threads).reserve_under("slots") for threads in range(1, 1001)

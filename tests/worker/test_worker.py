@@ -18,7 +18,7 @@ from django.db import OperationalError, connection, connections
 
 from tenantfair import metrics, runs
 from tenantfair.claim.records import Call, ClaimBatch
-from tenantfair.exceptions import ConfigurationError, SchemaMismatch
+from tenantfair.exceptions import SchemaMismatch
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker, default_worker_id
 from tenantfair.worker.runtime import Runtime
@@ -585,11 +585,12 @@ def test_a_worker_id_fits_into_an_application_name() -> None:
     assert default_worker_id() != default_worker_id()
 
 
-def test_a_worker_without_a_default_cap_refuses_to_start(settings: Any) -> None:
-    settings.TENANTFAIR = {}
+def test_a_worker_warns_of_a_key_of_another_release_and_works(settings, caplog):
+    settings.TENANTFAIR = {"DEFAULTS": "0.9"}
 
-    with pytest.raises(ConfigurationError, match="DEFAULT_MAX_ACTIVE_RUNS"):
-        run_until_idle()
+    run_until_idle()
+
+    assert caplog.text.count("TENANTFAIR['DEFAULTS'] is not a key, and has no effect") == 1
 
 
 def test_a_worker_on_an_unknown_schema_refuses_to_start() -> None:

@@ -253,7 +253,7 @@ def _priorities(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
 def _shared_turns(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
     """Report queues that took turns on a broker. That is no warning, because each may have its own worker."""
     settings = get_settings()
-    if not settings.gets_newer_advice or settings.engine == "legacy":
+    if settings.engine == "legacy":
         return
     queues = declared_queues(app, tasks.values())
     if len(queues) > 1 and not (settings.queue_turns or queues & settings.queue_limits.keys()):

@@ -58,6 +58,10 @@ class CeleryFramework(Framework):
         """Check that the tasks are sent at all."""
         return list(checks.check_eagerness())
 
+    def ignored_keys(self) -> list[str]:
+        """Return a warning for each unknown key of `TENANTFAIR["CELERY"]`."""
+        return options.ignored_keys()
+
     def missing_names(self) -> list[str]:
         """Return what Celery and kombu lack."""
         return describe_missing(internals.used(options.get_app()))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from inspect import unwrap
 from typing import Any, Final, TypeAlias
 
@@ -13,7 +14,7 @@ from tenantfair import conf
 from tenantfair.core.task_options import signature_of
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.quantities import shown
-from tenantfair.spelling import unknown_keys
+from tenantfair.spelling import misspelt_keys, without_effect
 
 NAME: Final = "celery"
 SETTING: Final = "TENANTFAIR['CELERY']"
@@ -79,10 +80,17 @@ def first_priority() -> str | None:
     return value
 
 
+def ignored_keys() -> list[str]:
+    """Return a warning for each key that has no effect."""
+    with suppress(ConfigurationError):  # a typo, which the checks report
+        return without_effect(SETTING, _options(), _KEYS)
+    return []
+
+
 def _options() -> dict[str, Any]:
     options = conf.get_settings().frameworks.get(NAME, {})
-    if unknown := unknown_keys(options, _KEYS):
-        raise ConfigurationError(f"{SETTING}: {unknown}")
+    if misspelt := misspelt_keys(options, _KEYS):
+        raise ConfigurationError(f"{SETTING}: {misspelt}")
     return options
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from argparse import ArgumentParser, ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
+from argparse import ArgumentTypeError, BooleanOptionalAction, RawDescriptionHelpFormatter
 from collections.abc import Iterable
 from contextlib import suppress
 from io import TextIOWrapper
@@ -17,7 +17,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.db import Error, connections
 
 from tenantfair import schema
-from tenantfair.conf import Pool, get_settings, require_default_cap
+from tenantfair.conf import Pool, get_settings
 from tenantfair.exceptions import ConfigurationError, InactiveEngine, SchemaMismatch
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, command_error, exit_codes, require_alias
 from tenantfair.management.values import duration, integer, size
@@ -317,9 +317,7 @@ def _is_migrated(aliases: list[str] | None) -> bool:
 
 def _require_settings() -> None:
     with exit_codes():
-        settings = get_settings()
-        if settings.engine == "tenant_fair":
-            require_default_cap(settings)
+        get_settings()
 
 
 def _set_up_output(verbosity: int) -> None:
@@ -405,9 +403,8 @@ def _add_flags(parser: CommandParser) -> None:
         type=integer(0, 999),
         metavar="N",
         help='keep N threads from tenants above their share; needs TENANTFAIR["SHARE"] = "slots"'
-        ' (default: RESERVE, scaled down if --concurrency leaves no room for it. With DEFAULTS "0.9" that is'
-        " one thread in seven, and at most ten. For a process pool or without either setting, it is a tenth"
-        " of four or more threads, and at least one)",
+        " (default: RESERVE, scaled down if --concurrency leaves no room for it. That is one thread in"
+        " seven, and at most ten. For a process pool, a tenth of four or more threads, and at least one)",
     )
     parser.add_argument(
         "--batch",
@@ -470,12 +467,6 @@ def _add_flags(parser: CommandParser) -> None:
         default=None,
         help="start again when code changes (default: as DEBUG, unless --batch or --max-tasks)",
     )
-    # Abbreviations that a release accepted and newer flags made ambiguous. This keeps them out of the help.
-    flags = parser._option_string_actions
-    flags |= dict.fromkeys(("--ma", "--max", "--max-"), flags["--max-tasks"])
-    flags["--e"] = ArgumentParser().add_argument("--event-loop", action="store_true")
-    flags["--pr"] = flags["--processes"]
-    flags |= dict.fromkeys(("--r", "--re"), ArgumentParser().add_argument("--reload", action="store_true"))
 
 
 def _worker_id(text: str) -> str:

@@ -55,7 +55,7 @@ def with_holder(problem: Problem, figures: Figures, longer_than: timedelta) -> P
 def with_full_reserve(problem: Problem, figures: Figures) -> Problem:
     """Add the flag that helps if the problem's wait is for a thread, and even the reserved ones are busy."""
     wait = problem.wait
-    if wait is None or wait.cause != "workers_full" or not get_settings().names_full_reserve:
+    if wait is None or wait.cause != "workers_full" or not get_settings().has_reserve:
         return problem
     # A whole queue that is late needs more threads, and not more reserved ones.
     if problem.kind == "queue_late" or figures.capacity.cause(wait.queue) != "workers_full":

@@ -291,7 +291,7 @@ def repeating(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     # A checkpoint resets the count of starts, and shows that the running attempt gets further.
     stuck = [row for row in rows if row["claimed_by"] is None or row["claim_attempts"]]
     looping = [row for row in stuck if not row["claim_abandons"]]
-    early = _failing_as_they_arrive(figures) if get_settings().early_retry_loop else []
+    early = _failing_as_they_arrive(figures)
     if len(_of_other_tenants(early, figures)) >= _FEWEST_FAILURES:
         looping = list({row["pk"]: row for row in early + looping}.values())
         is_cut |= figures.nearly_due.is_cut

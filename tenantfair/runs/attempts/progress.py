@@ -20,7 +20,6 @@ from django.utils.functional import Promise
 
 from tenantfair import frameworks
 from tenantfair.claim.records import Lease
-from tenantfair.conf import get_settings
 from tenantfair.core.errors import safe_error_text
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import InvalidRun
@@ -68,7 +67,7 @@ class Meter:
         """Return `lease` with the latest report, if that is to be kept. Other frameworks keep their own."""
         if (report := self.latest) is None or lease.progress:
             return lease
-        if not get_settings().keep_progress or frameworks.is_foreign(lease.task_path):
+        if frameworks.is_foreign(lease.task_path):
             return lease
         values = {"done": report.done, "total": report.total, "message": report.message}
         return lease._replace(progress=json.dumps(values))

@@ -139,7 +139,7 @@ class Explanation:
         if self.workers == 0 and self.reason != "no_worker" and not self.is_read_only:
             parts.append(_("Also start a worker: none serves the queue %s.") % _queue(self))
         are_all_busy = self.reason == "workers_full" and self.threads and not self.held_by_reserve
-        if are_all_busy and get_settings().names_full_reserve:
+        if are_all_busy and get_settings().has_reserve:
             parts.append(str(RESERVE_ADVICE))
         return " ".join(parts).lstrip()
 

@@ -174,7 +174,7 @@ class Timeouts(Service):
             message = "Run %s has reached its time limit"
             self.log.warning("run_timed_out", message, held.lease.run_id, **run_facts(held.lease))
         settings, began_at = self.config.settings, held.monitor.control.now()
-        if held.is_cancelled and settings.cancel_grace is not None:
+        if held.is_cancelled:
             began_at += settings.cancel_grace - settings.stop_grace * _INTERRUPT_SHARE
         return _Stopping(began_at)
 

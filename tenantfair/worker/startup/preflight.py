@@ -99,6 +99,12 @@ def check_frameworks(config: WorkerConfig) -> None:
             _warn(config, problem)
 
 
+def check_keys(config: WorkerConfig) -> None:
+    """Warn of unknown keys in the settings, since a worker runs no system checks."""
+    for problem in frameworks.ignored_keys():
+        _warn(config, problem)
+
+
 def check_retention(config: WorkerConfig) -> None:
     """Warn of ages that may mean days. A worker runs no system checks, and is about to delete by them."""
     for problem in doubtful_retention():

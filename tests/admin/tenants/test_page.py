@@ -374,15 +374,6 @@ class TestNewOverride:
 
         assert Partition.objects.get(scope_key="acme").max_active == 3
 
-    def test_without_any_default_cap_there_is_none(self, editor: Client, settings) -> None:
-        settings.TENANTFAIR = {}
-        policy_in_force(max_active=None, policy_version=0, initialized_at=None)
-
-        response = post(editor, ADD_URL, tenant="acme", max_active=3)
-
-        assert "The policy is not initialised" in page_of(response).text
-        assert overrides() == {}
-
 
 class TestWayBack:
     FILTERS = "?_changelist_filters=cap%3Doverride%26p%3D1"

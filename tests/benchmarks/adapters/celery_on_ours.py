@@ -19,7 +19,6 @@ setup_django(
     "tenantfair",
     "tenantfair.backend.TenantFairBackend",
     TENANTFAIR={
-        "DEFAULTS": "0.9",
         "CELERY": {"APP": f"{celery.__name__}.app", "TENANT": f"{__name__}.tenant_of"},
     },
 )

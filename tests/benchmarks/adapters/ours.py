@@ -37,7 +37,7 @@ from tests.benchmarks.adapters import (
 )
 
 # Nobody renews the leases that a workload holds.
-_BASE = {} if "BENCH_DEFAULTS" in os.environ else {"DEFAULT_MAX_ACTIVE_RUNS": 100, "LEASE_SECONDS": 3600}
+_BASE = {} if "BENCH_DEFAULTS" in os.environ else {"LEASE_SECONDS": 3600}
 setup_django(
     "tenantfair",
     "tenantfair.backend.TenantFairBackend",

@@ -12,11 +12,25 @@ from tenantfair.worker import Worker
 from tests.contrib.celery.project import note
 
 
+@pytest.fixture(autouse=True)
+def _turns_for_the_second_queue(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_TURNS": ["mail"]}
+
+
 def ids(databases=()):
     return [
         message.id.removeprefix("tenantfair.")
         for message in run_checks(tags=["tenantfair"], databases=databases)
     ]
+
+
+def test_an_unknown_option_has_no_effect(celery_project):
+    celery_project["COLOUR"] = "red"
+
+    (message,) = run_checks(tags=["tenantfair"], databases=[])
+
+    assert message.id == "tenantfair.W013"
+    assert "TENANTFAIR['CELERY']['COLOUR'] is not a key, and has no effect" in message.msg
 
 
 def test_a_project_without_tasks_setting_has_no_message(settings):
@@ -202,20 +216,15 @@ def test_tasks_that_get_a_process_for_a_soft_limit_are_named_until_the_project_c
         ({"shop.*": {"queue": "bulk"}}, {}, True),
         (["shop.route", len, [("shop.*", "bulk")]], {}, True),
         (None, {}, False),
-        ({"shop.*": "bulk"}, {"DEFAULTS": "0.9"}, True),
-        ({"shop.*": "bulk"}, {"DEFAULTS": "0.6"}, False),
-        ({"shop.*": "bulk"}, {"DEFAULTS": None}, False),
         ({"shop.*": "bulk"}, {"TENANT_MODE": "none"}, False),
         ({"shop.*": "bulk"}, {"QUEUE_TURNS": ["bulk"]}, False),
         ({"shop.*": "bulk"}, {"QUEUE_LIMITS": {"bulk": {"cap": 5}}}, False),
     ],
 )
-def test_several_queues_without_turns_are_named_to_new_projects(
-    settings, monkeypatch, routes, keys, is_named
-):
+def test_several_queues_without_turns_are_named(settings, monkeypatch, routes, keys, is_named):
     app = Celery(broker="tenantfair://", set_as_current=False, task_routes=routes)
     monkeypatch.setattr(checks.options, "get_app", lambda: app)
-    settings.TENANTFAIR = settings.TENANTFAIR | {"DEFAULTS": "0.8"} | keys
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_TURNS": []} | keys
 
     found = [each.msg for each in checks.check_app() if each.id == "tenantfair.I204"]
 

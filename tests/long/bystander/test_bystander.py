@@ -1,4 +1,4 @@
-"""Each row of `neighbours.py`, on a real worker with each table of `DEFAULTS`."""
+"""Each row of `neighbours.py`, on a real worker."""
 
 import os
 from collections import Counter
@@ -24,9 +24,9 @@ SCENES = {
     "small": (1100, {}),
     "full": (20_000, {}),
     "unsplit": (1100, {"RESERVE_PROCESS": False}),
-    "0.6": (1100, {"DEFAULTS": "0.6"}),
+    "auto": (1100, {"RESERVE": "auto"}),
 }
-RESERVES = {"0.9": 3, "0.6": 10}
+RESERVES = {"small": 3, "auto": 10}
 
 
 class Scene(Stage):
@@ -36,8 +36,8 @@ class Scene(Stage):
         url = urlsplit(os.environ["DATABASE_URL"])
         server = SimpleNamespace(url=lambda name: f"{url.scheme}://{url.netloc}/{name}?{url.query}")
         super().__init__(server, connection.settings_dict["NAME"], folder)
-        self.tenantfair = {"DEFAULTS": "0.9", **settings}
-        self.reserve = RESERVES[self.tenantfair["DEFAULTS"]]
+        self.tenantfair = dict(settings)
+        self.reserve = RESERVES[settings.get("RESERVE", "small")]
         # The unreserved threads, but for the bystander's long run and one that a lender may keep.
         self.lent = THREADS - self.reserve - 2
         self.size, self.never, self.background = size, str(self.gate()), []
@@ -103,18 +103,18 @@ def test_the_bystanders_runs_start_once_and_complete_before_the_neighbours(scene
 
 
 @pytest.mark.parametrize(
-    ("table", "flags", "weights", "threads"),
+    ("size", "flags", "weights", "threads"),
     [
-        ("0.9", "", [1] * 3, 17),
-        ("0.6", "", [1] * 10, 10),
-        ("0.9", "--concurrency 27 --reserve 10", [1] * 10, 17),
-        ("0.9", "--concurrency 24 --reserve 7", [1, 2, 4], 17),
+        ("small", "", [1] * 3, 17),
+        ("auto", "", [1] * 10, 10),
+        ("small", "--concurrency 27 --reserve 10", [1] * 10, 17),
+        ("small", "--concurrency 24 --reserve 7", [1, 2, 4], 17),
     ],
 )
 def test_a_quiet_tenant_starts_beside_the_promised_number_that_hang(
-    settings, tmp_path, table, flags, weights, threads
+    settings, tmp_path, size, flags, weights, threads
 ):
-    with closing(Scene(tmp_path, 30, {"DEFAULTS": table})) as scene:
+    with closing(Scene(tmp_path, 30, {"RESERVE": size})) as scene:
         settings.TENANTFAIR = scene.tenantfair
         scene.start_worker(*flags.split()).until_said("reserved threads")
         for number, weight in enumerate(weights):

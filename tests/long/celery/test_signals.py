@@ -88,7 +88,7 @@ def test_a_task_process_keeps_the_apps_limits_and_sends_a_childs_signals(
 
 
 def test_the_end_is_announced_after_the_last_task_of_the_reserve(stage):
-    stage.tenantfair |= {"DEFAULTS": "0.6", "CONCURRENCY": 4}
+    stage.tenantfair |= {"RESERVE_PROCESS": True, "CONCURRENCY": 4}
     first, last = stage.gate(), stage.gate()
     stage.enqueue("hold", str(first), count=2)
     worker = stage.start_worker()

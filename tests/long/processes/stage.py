@@ -157,7 +157,9 @@ class Stage:
             "DEFAULT_MAX_ACTIVE_RUNS": 2,
             "LEASE_SECONDS": 3,
             "POLL_INTERVAL": 0.25,
+            # The README's line for a small host. Its one worker process is the one that a test can harm.
             "CONCURRENCY": 4,
+            "RESERVE_PROCESS": False,
             **tenantfair,
         }
         self.workers: list[WorkerProcess] = []

@@ -7,7 +7,7 @@ from tests.long.processes.stage import until
 
 @pytest.mark.parametrize("flag", ["--pool=threads", "--pool=processes", "--event-loop"])
 def test_it_spends_no_retry_and_keeps_its_last_progress(make_stage, flag):
-    stage = make_stage(STOP_GRACE=20, KEEP_PROGRESS=True)
+    stage = make_stage(STOP_GRACE=20)
     stage.query(
         "INSERT INTO tenantfair_run (tenant_id, task_path, args, wake_at, retry_limit)"
         " SELECT 'acme', 'tests.long.processes.ordered_tasks.' || unnest(%s::text[]), '[7]', now(), 0",

@@ -236,7 +236,7 @@ def test_ending_a_frozen_process_costs_the_runs_of_other_databases_no_attempt(st
 
 def test_a_reserve_process_serves_every_database_and_ends_with_the_batch(stages):
     first, gate = stages[0], stages[0].gate()
-    first.tenantfair |= {"DEFAULTS": "0.6", "RESERVE_PROCESS": True, "DEFAULT_MAX_ACTIVE_RUNS": 100}
+    first.tenantfair |= {"RESERVE_PROCESS": True, "DEFAULT_MAX_ACTIVE_RUNS": 100}
     first.enqueue("hold", str(gate), tenant="default-flood", count=5)
     command = first.start_worker("--batch")
     until(lambda: len(first.ledger.events("start")) == 2, "the lender is full")

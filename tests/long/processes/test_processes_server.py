@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import psycopg
@@ -146,17 +146,6 @@ def test_a_claim_function_that_is_replaced_by_one_like_it_disturbs_nothing(stage
 
     stage.until_all("completed")
     assert len(stage.ledger.events("start")) == 100
-
-
-def test_a_worker_without_a_default_cap_exits_78_with_the_line_to_paste(
-    make_stage: Callable[..., Stage],
-) -> None:
-    stage = make_stage(DEFAULT_MAX_ACTIVE_RUNS=None)
-
-    worker = stage.start_worker(ready=False)
-
-    assert worker.exit_code() == 78
-    assert 'TENANTFAIR = {"DEFAULTS": "0.9"}' in worker.said()
 
 
 def test_a_worker_on_an_unmigrated_database_exits_78_with_the_command_to_run(

@@ -51,7 +51,7 @@ def test_a_standstill_and_a_cut_off_are_logged_with_the_line_of_each_task(make_s
 
 
 def test_with_the_quick_starts_settings_a_worker_logs_only_once_it_lends_no_more(make_stage):
-    stage = make_stage(DEFAULTS="0.9", DEFAULT_MAX_ACTIVE_RUNS=100, CONCURRENCY=20, LEASE_SECONDS=60)
+    stage = make_stage(RESERVE_PROCESS=True, DEFAULT_MAX_ACTIVE_RUNS=100, CONCURRENCY=20, LEASE_SECONDS=60)
     stage.settings = "tests.long.processes.impatient"
     worker, switch = stage.start_worker(), stage.folder / "all-hang"
     until(lambda: worker.said().count(" started on ") == 2, "the reserve starts")

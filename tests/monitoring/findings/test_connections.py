@@ -44,7 +44,10 @@ def test_the_dashboard_shows_it(allowed, admin_client):
 
 @pytest.mark.parametrize(("is_in_settings", "excess"), [(True, 0), (False, 1)])
 def test_a_worker_with_an_event_loop_counts_with_the_loops_limit(allowed, settings, is_in_settings, excess):
-    settings.TENANTFAIR = settings.TENANTFAIR | {"EVENT_LOOP": is_in_settings}
+    settings.TENANTFAIR = settings.TENANTFAIR | {
+        "EVENT_LOOP": is_in_settings,
+        "EVENT_LOOP_SYNC_CONNECTIONS": None,
+    }
     report_worker(threads=allowed + excess)
     assert found() == []
 

@@ -32,11 +32,6 @@ def one_run_loops(monkeypatch):
     monkeypatch.setattr(failures, "_ENDLESS", 4)
 
 
-@pytest.fixture
-def early_retry_loop(settings):
-    settings.TENANTFAIR = settings.TENANTFAIR | {"EARLY_RETRY_LOOP": True}
-
-
 def found(figures=None, thresholds=None):
     return {
         each.kind: each
@@ -370,7 +365,6 @@ def test_a_loop_is_an_outage_if_its_task_has_completed_nothing_since_it_began(co
         pytest.param("aaaab", (400, 10), 500, False, id="mostly one tenant"),
     ],
 )
-@pytest.mark.usefixtures("early_retry_loop")
 def test_an_outage_shows_before_a_long_wait_for_the_first_retry_ends(tenants, began, completed, is_outage):
     add_runs("acme", 1, "completed", finished_at=ago(completed))
     for age in began:
@@ -381,20 +375,14 @@ def test_an_outage_shows_before_a_long_wait_for_the_first_retry_ends(tenants, be
 
 
 @pytest.mark.parametrize("strict", [(), ("retry_loop",)])
-@pytest.mark.parametrize(
-    ("given", "is_outage"),
-    [({}, False), ({"DEFAULTS": "0.6"}, True), ({"DEFAULTS": "0.6", "EARLY_RETRY_LOOP": False}, False)],
-)
-def test_first_failures_fail_a_probe_only_if_the_project_opts_in(settings, given, is_outage, strict):
-    settings.TENANTFAIR = settings.TENANTFAIR | given
+def test_first_failures_of_all_new_runs_fail_a_probe(strict):
     for age in (400, 10):
         add_runs(list("abcd"), 1, "scheduled", failures=1, started_at=ago(age), last_attempted_at=ago(age))
 
-    assert ("retry_loop" in found(thresholds=Thresholds(strict=strict))) == is_outage
+    assert "retry_loop" in found(thresholds=Thresholds(strict=strict))
 
 
 @pytest.mark.parametrize("state", ["claimed", "scheduled"], ids=["long", "polling"])
-@pytest.mark.usefixtures("early_retry_loop")
 def test_first_failures_are_no_outage_while_other_runs_may_still_complete(state):
     for age in (400, 10):
         add_runs(list("abcd"), 1, "scheduled", failures=1, started_at=ago(age), last_attempted_at=ago(age))

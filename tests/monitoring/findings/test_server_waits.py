@@ -28,7 +28,7 @@ WRONG_ADVICE = ("Add workers", "reserve", "ause", "secret", "acme")
 @pytest.fixture(autouse=True)
 def _stalled(settings):
     """Let four runs hold all threads for an hour, while a queue with a target is late."""
-    settings.TENANTFAIR = settings.TENANTFAIR | {"DEFAULTS": "0.6", "QUEUE_MAX_WAIT": {"default": "1m"}}
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_MAX_WAIT": {"default": "1m"}}
     policy_in_force(max_active=100)
     worker_status(busy=4, seen_at=ago(-3600))
     add_runs("acme", 4, "claimed", claimed_at=ago(-3600), last_attempted_at=ago(3600))

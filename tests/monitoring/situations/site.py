@@ -22,7 +22,6 @@ SPEED = 12
 # The seconds after which a stall is a warning, and a problem.
 STALL, STANDSTILL = 60 / SPEED, 300 / SPEED
 _PATIENCE = 180
-QUICK_START = {"DEFAULTS": "0.6"}
 
 
 def shorten_thresholds(monkeypatch):
@@ -47,9 +46,7 @@ class Site(ExitStack):
         self._situation, self._settings, self._folder = situation, settings, folder
         self._feeds = []
         self._started = 0
-        # The tests' own cap would win over that of DEFAULTS.
-        settings.TENANTFAIR = {k: v for k, v in settings.TENANTFAIR.items() if k != "DEFAULT_MAX_ACTIVE_RUNS"}
-        self.configure(**QUICK_START, POLL_INTERVAL=0.25)
+        self.configure(POLL_INTERVAL=0.25)
 
     def configure(self, **values):
         self._settings.TENANTFAIR = self._settings.TENANTFAIR | values

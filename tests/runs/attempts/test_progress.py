@@ -35,7 +35,9 @@ def test_a_task_reports_without_a_query_and_sees_its_own_report():
     testing.drain()
 
     assert runs.get(run_id).result == [0, [0, None, ""], [1000, 1000, "booking"], [0, None, ""]]
-    assert runs.status(run_id, tenant_id="acme") == runs.Status(id=run_id, state="completed")
+    assert runs.status(run_id, tenant_id="acme") == runs.Status(
+        id=run_id, state="completed", done=1000, total=1000, message="booking"
+    )
 
 
 @pytest.mark.parametrize(

@@ -12,13 +12,10 @@ from tests.support.worker_parts import DispatcherRig, worker_context
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-SPLIT = {"DEFAULTS": "0.6", "RESERVE_PROCESS": True}
-
 
 @pytest.fixture
-def places(settings):
+def places():
     """Those of a lender and of its reserve."""
-    settings.TENANTFAIR = SPLIT
     with open_shared_file() as file:
         yield [Place(file.fileno(), None, is_reserve) for is_reserve in (False, True)]
 
@@ -31,10 +28,10 @@ def sizes(places, processes=None, **options):
 @pytest.mark.parametrize(
     ("options", "lent", "kept"),
     [
-        ({}, 10, 10),
+        ({}, 17, 3),
         ({"reserve": 2}, 18, 2),
         ({"concurrency": 3}, 2, 1),
-        ({"processes": 3, "max_tasks": 5}, 10, 30),
+        ({"processes": 3, "max_tasks": 5}, 17, 9),
         ({"concurrency": 1000, "event_loop": True}, 990, 10),
     ],
 )
@@ -42,11 +39,11 @@ def test_the_total_stays_the_same(places, options, lent, kept):
     assert sizes(places, **options) == [(lent, 0), (kept, kept)]
 
 
-@pytest.mark.parametrize(("processes", "kept"), [(None, 4), (3, 8)])
+@pytest.mark.parametrize(("processes", "kept"), [(None, 2), (3, 6), (5, 8)])
 def test_no_process_has_more_threads_than_djangos_pool_serves(places, monkeypatch, processes, kept):
     monkeypatch.setattr(pools, "stated_sizes", lambda: {"default": 8})
 
-    assert sizes(places, processes) == [(4, 0), (kept, kept)]
+    assert sizes(places, processes) == [(6, 0), (kept, kept)]
 
 
 @pytest.mark.parametrize(
@@ -62,7 +59,7 @@ def test_no_process_has_more_threads_than_djangos_pool_serves(places, monkeypatc
     ],
 )
 def test_some_workers_stay_whole(places, settings, changes, options):
-    settings.TENANTFAIR = SPLIT | changes
+    settings.TENANTFAIR = changes
 
     assert Worker(worker_id="w", place=places[0], **options).config == Worker(worker_id="w", **options).config
 
@@ -70,9 +67,9 @@ def test_some_workers_stay_whole(places, settings, changes, options):
 def test_both_lend_everything_while_starts_are_shared(places, settings):
     states = [worker_context(threads=20, place=place).state for place in places]
     states[0].limits.write(may_go_back=True)
-    assert [state.threads.kept for state in states] == [1, 10]
+    assert [state.threads.kept for state in states] == [1, 3]
 
-    settings.TENANTFAIR = SPLIT | {"SHARE": "starts"}
+    settings.TENANTFAIR = {"SHARE": "starts"}
     policy.synchronize()
     for state in states:
         state.watch()
@@ -80,7 +77,7 @@ def test_both_lend_everything_while_starts_are_shared(places, settings):
     assert [state.threads.kept for state in states] == [0, 0]
 
 
-@pytest.mark.parametrize(("cap", "before"), [(100, 9), (4, 3)], ids=["its last thread", "a free slot"])
+@pytest.mark.parametrize(("cap", "before"), [(100, 16), (4, 3)], ids=["its last thread", "a free slot"])
 def test_a_lender_claims_when_the_reserves_run_has_ended(places, cap, before):
     policy.synchronize()
     policy.put_override("acme", cap)

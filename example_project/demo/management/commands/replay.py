@@ -1,4 +1,4 @@
-"""`manage.py replay PATH`: a real job log under FIFO and with the quick start's settings."""
+"""`manage.py replay PATH`: a real job log under FIFO and with the default settings."""
 
 import os
 from argparse import ArgumentParser, ArgumentTypeError
@@ -40,7 +40,7 @@ class Command(BaseCommand):
             "--share",
             action="append",
             choices=_SHARES,
-            help="compare FIFO with this SHARE and no reserve, instead of the quick start's settings",
+            help="compare FIFO with this SHARE and no reserve, instead of the default settings",
         )
         parser.add_argument(
             "--load",

@@ -6,7 +6,7 @@ from tests.long.soak.tenants import QUIET
 
 DEFAULT_CAP = 3
 QUEUE_CAPS = {"imports": 1}
-SETTINGS = {"DEFAULTS": "0.9", "DEFAULT_MAX_ACTIVE_RUNS": DEFAULT_CAP, "QUEUE_CAPS": QUEUE_CAPS}
+SETTINGS = {"DEFAULT_MAX_ACTIVE_RUNS": DEFAULT_CAP, "QUEUE_CAPS": QUEUE_CAPS}
 
 
 def prepare(soak):

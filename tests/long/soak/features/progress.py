@@ -13,8 +13,6 @@ from tenantfair.exceptions import RunNotFound, WaitTimeout
 from tests.long.soak import record
 from tests.long.soak.tenants import QUIET
 
-# Kept progress would look like the stale report that the first rule is about.
-SETTINGS = {"KEEP_PROGRESS": False}
 STEPS = 5
 POLLS = 20
 
@@ -54,14 +52,12 @@ def act_watch(soak, rng):
                     break
 
 
-def rule_progress_is_that_of_the_running_attempt(history):
+def rule_progress_is_that_of_its_run(history):
     for line in history.lines("status"):
-        started = [one for one in history.runs.get(line.run, []) if one.started < line.at]
-        # A claim replaces the token, so an attempt is over once a later one has started.
-        over = max((one.claimed for one in started if one.started < line.began), default=0)
-        labels = {one.facts["label"] for one in started if one.claimed >= over}
-        if line.label and (line.state != "claimed" or line.label not in labels):
-            yield f"{line.run} showed the progress of another attempt at {line.at:.3f}"
+        # A run keeps what an earlier attempt has reported.
+        labels = {one.facts["label"] for one in history.runs.get(line.run, []) if one.started < line.at}
+        if line.label and line.label not in labels:
+            yield f"{line.run} showed progress that it had not reported at {line.at:.3f}"
 
 
 def rule_a_status_is_for_its_tenant(history):

@@ -55,14 +55,15 @@ class TenantFairConfig(AppConfig):
                 hook.load()()
 
     def ready(self) -> None:
-        from tenantfair import checks, compat, frameworks, metrics, policy, schema
-        from tenantfair.db import integrations, migrating
+        from tenantfair import checks, compat, frameworks, metrics, policy, schema, tenants
+        from tenantfair.db import integrations, migrating, tenant_schemas
         from tenantfair.models import PeriodicTask
         from tenantfair.periodic.rows import validate_row
 
         PeriodicTask.validate_row = validate_row
         integrations.restrict_to_postgresql()
         integrations.exempt_from_cachalot()
+        tenants.keep_from_new_threads()
         compat.register_checks()
         checks.register_checks()
         metrics.connect()
@@ -75,6 +76,10 @@ class TenantFairConfig(AppConfig):
         post_migrate.connect(policy.restore_policy_row, sender=self, dispatch_uid="tenantfair.policy")
         pre_save.connect(_rewind_cursor, sender=self.get_model("Policy"), dispatch_uid="tenantfair.cursor")
         pre_save.connect(_recount_batch, sender=self.get_model("Batch"), dispatch_uid="tenantfair.batch")
+        if tenant_schemas.tenant_connection() is not None:
+            from tenantfair.contrib.django_tenants import guard_used_names
+
+            guard_used_names()
 
 
 def _require_psycopg() -> None:

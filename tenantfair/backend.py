@@ -44,6 +44,7 @@ from tenantfair.compat import (
     TaskResultStatus,
     copy_task,
     signals,
+    task_backends,
 )
 from tenantfair.conf import WITHOUT_TENANT, get_settings
 from tenantfair.core import payloads
@@ -74,6 +75,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
+USE_SCHEMAS: Final = 'Set its "BACKEND" to "tenantfair.contrib.django_tenants.DjangoTenantsBackend".'
 _TAKEN_BY_USING: Final = ("tenant", "tenant_id", "priority", "queue_name", "run_after", "backend")
 
 # The django-tenants tenant that the connection had when the running task started.
@@ -244,6 +246,11 @@ class TenantFairBackend(BaseTaskBackend):
             or (self.options.get("tenant") is not None and tenant_connection() is not None)
         )
 
+    @property
+    def _knows_schemas(self) -> bool:
+        """Whether it enters a run's schema of django-tenants, or the project has a way of its own."""
+        return self._needs_thread or type(self).default_tenant is not TenantFairBackend.default_tenant
+
     @cached_property
     def run_defaults(self) -> RunDefaults:
         """The OPTIONS that apply to every run of this backend, also when `runs.enqueue()` creates it."""
@@ -328,6 +335,21 @@ class TenantFairBackend(BaseTaskBackend):
         except ValueError as error:
             # For example, bytes that are not UTF-8.
             raise InvalidPayload(f"the arguments are not JSON: {error}") from error
+
+
+def schema_problem() -> str | None:
+    """Return a sentence if the project uses django-tenants, and a backend would run every task in public."""
+    if tenant_connection() is None:
+        return None
+    knows: dict[str, bool] = {}
+    for alias in task_backends:
+        with suppress(Exception):  # it is not ours, or other checks report it
+            knows[alias] = task_backends[alias]._knows_schemas
+    if ignoring := [alias for alias in knows if not knows[alias]]:
+        return f"TASKS[{ignoring[0]!r}] would run every task in the public schema"
+    if not knows and get_settings().frameworks:
+        return "without an entry of TASKS that uses tenantfair, Celery's tasks would run in the public schema"
+    return None
 
 
 def _require_fit(task: AnyTask, positional: int, names: tuple[str, ...]) -> None:

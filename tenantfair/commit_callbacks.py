@@ -1,6 +1,6 @@
-"""Gives the `on_commit()` callbacks of a `TestCase` the tenant that they have in production.
+"""Gives `on_commit()` callbacks the tenant of the block that has added them.
 
-There, a callback has run by the end of a block that is in no transaction. A test runs it after the block.
+In a transaction, a callback runs after the block. In a `TestCase`, so does one that production runs at once.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import Any, TypeAlias
 
 from django.conf import settings
@@ -16,13 +17,20 @@ from django.db import connections
 Scope: TypeAlias = Callable[[], AbstractContextManager[object]]
 
 
+class Unbound(partial[object]):
+    """A callback of ours that must see the tenant of whoever commits, to tell whose scope it is in."""
+
+
+def _in_transaction() -> list[Any]:
+    opened = connections.all(initialized_only=True) if settings.configured else []
+    return [connection for connection in opened if connection.in_atomic_block]
+
+
 def held_by_test() -> list[Any]:
     """Return this thread's connections whose only transaction is that of a `TestCase`."""
-    if "django.test" not in sys.modules or not settings.configured:
-        return []
     return [
         connection
-        for connection in connections.all(initialized_only=True)
+        for connection in (_in_transaction() if "django.test" in sys.modules else ())
         if (blocks := getattr(connection, "atomic_blocks", None))
         and getattr(blocks[-1], "_from_testcase", False)
     ]
@@ -30,8 +38,8 @@ def held_by_test() -> list[Any]:
 
 @contextmanager
 def bound_to(scope: Scope, held: list[Any] | None = None) -> Iterator[None]:
-    """Have the callbacks that the block leaves to a test run in `scope()`."""
-    counts = {each: len(each.run_on_commit) for each in (held_by_test() if held is None else held)}
+    """Have the callbacks that the block leaves to open transactions, or to `held`, run in `scope()`."""
+    counts = {each: len(each.run_on_commit) for each in (_in_transaction() if held is None else held)}
     try:
         yield
     finally:
@@ -49,7 +57,7 @@ def until_schema_changes(tenant_id: str | None) -> Callable[[], str | None]:
 
 
 def _bound(callback: Callable[[], object], scope: Scope) -> Callable[[], object]:
-    # Ours are wake-ups, or were bound by an inner block.
+    # Ours are wake-ups or `Unbound`, or were bound by an inner block.
     return callback if type(callback).__module__.startswith("tenantfair.") else _Bound(callback, scope)
 
 

@@ -81,8 +81,6 @@ class Settings:
     event_loop: bool = False
     event_loop_connections: int | None = None
     event_loop_sync_connections: int | None = 20
-    threads_inherit_schema: bool = True
-    wait_for_schema: bool = True
     keep_connections: bool = True
     poll_interval: float = 1.0
     lease_seconds: int = 60
@@ -550,8 +548,6 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "EVENT_LOOP": _boolean,
     "EVENT_LOOP_CONNECTIONS": partial(_integer, 1, 10_000),
     "EVENT_LOOP_SYNC_CONNECTIONS": partial(_integer_or_none, 1, 10_000),
-    "THREADS_INHERIT_SCHEMA": _boolean,
-    "WAIT_FOR_SCHEMA": _boolean,
     "KEEP_CONNECTIONS": _boolean,
     "LISTEN": _boolean,
     "LISTEN_DATABASE": _alias,

@@ -31,6 +31,9 @@ class ImmediateBackend(TenantFairBackend):
     that task. A run that waits for a signal stays `READY`. Caps, rates, pauses and unique keys do not apply.
     """
 
+    # A task stays in its caller's schema.
+    _knows_schemas = True
+
     def enqueue(self, task: Task[P, R], args: Iterable[Any], kwargs: Mapping[str, Any]) -> TaskResult[P, R]:
         """Run `task` and return its result. Raises what the real backend does, and no error of the task.
 

@@ -103,10 +103,6 @@ class _RequestTenant(RequestSource):
         finally:
             _current.reset(token)
 
-    @property
-    def is_staff(self) -> bool:
-        return any(getattr(each, "is_staff", False) for each in self._credentials())
-
     def note_logout(self) -> None:
         """Ask about a user who is signing out. Afterwards the function would see an anonymous visitor."""
         _, auth = self._credentials()

@@ -7,13 +7,16 @@ An integer or a UUID stands for its usual text. `None` is the tenantless scope, 
 
 from __future__ import annotations
 
+import sys
+import threading
 import unicodedata
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
-from contextvars import ContextVar
+from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar, copy_context
+from dataclasses import dataclass
 from enum import Enum
-from functools import partial
+from functools import cache, partial, wraps
 from typing import Final, TypeAlias
 from uuid import UUID
 
@@ -44,6 +47,16 @@ class Tenantless(Enum):
 # Selects the tenantless scope explicitly, so that a forgotten tenant can be refused.
 TENANTLESS: Final = Tenantless.TENANTLESS
 
+
+class AllTenants(Enum):
+    """The type of `ALL_TENANTS`."""
+
+    ALL_TENANTS = "all tenants"
+
+
+# Lets a bulk action select every tenant's runs, so that a forgotten tenant can be refused.
+ALL_TENANTS: Final = AllTenants.ALL_TENANTS
+
 MAX_BYTES: Final = 255
 TENANTLESS_SCOPE: Final = ""
 
@@ -72,10 +85,15 @@ class RequestSource(ABC):
     def __call__(self) -> str | None:
         """Return the request's tenant."""
 
-    @property
-    @abstractmethod
-    def is_staff(self) -> bool:
-        """Whether the user is a member of the staff."""
+
+@dataclass(frozen=True, slots=True)
+class _Block:
+    """The source of a `tenant()` block."""
+
+    tenant_id: str
+
+    def __call__(self) -> str:
+        return self.tenant_id
 
 
 def validate_tenant(tenant_id: object) -> str:
@@ -139,8 +157,8 @@ def validate_scope(tenant_id: object) -> str:
 
 @contextmanager
 def tenant(tenant_id: TenantKey) -> Iterator[None]:
-    """Make `tenant_id` current for enqueues inside the block, in this thread or async task."""
-    scope = partial(tenant_from, validate_tenant(tenant_id))
+    """Make `tenant_id` current in the block and in its `on_commit()` callbacks, but in no other thread."""
+    scope = partial(tenant_from, _Block(validate_tenant(tenant_id)))
     with scope(), commit_callbacks.bound_to(scope):
         yield
 
@@ -155,6 +173,22 @@ def tenant_from(source: str | Callable[[], str | None] | None) -> Iterator[None]
         _current.reset(token)
 
 
+@cache
+def keep_from_new_threads() -> None:
+    """Start threads without a tenant where they inherit their context. A pool's thread serves many."""
+    start = threading.Thread.start
+
+    @wraps(start)
+    def start_without_tenant(thread: threading.Thread) -> None:
+        context = copy_context()
+        context.run(_current.set, None)
+        context.run(_of_run.set, None)
+        context.run(start, thread)
+
+    if getattr(sys.flags, "thread_inherit_context", False):  # from Python 3.14 on
+        threading.Thread.start = start_without_tenant  # type: ignore[method-assign, assignment]
+
+
 def current_tenant() -> str | None:
     """Return the tenant made current by `tenant()`, else that of the running task, else None."""
     return chosen_tenant() or _of_run.get() or None
@@ -166,6 +200,11 @@ def chosen_tenant() -> str | None:
     return source() if callable(source) else source
 
 
+def is_in_tenant_block() -> bool:
+    """Return whether the caller has named the current tenant with `tenant()`."""
+    return isinstance(_current.get(), _Block)
+
+
 def unless_refused(tenant_id: TenantKey | Tenantless | None) -> TenantKey | Tenantless | None:
     """Return a tenant that the caller has not named, or raise the error that refused the request's user."""
     source = _current.get()
@@ -174,16 +213,6 @@ def unless_refused(tenant_id: TenantKey | Tenantless | None) -> TenantKey | Tena
         if source.refusal is not None:
             raise source.refusal
     return tenant_id
-
-
-def is_request_without_tenant() -> bool:
-    """Return whether the caller serves a request that has no tenant, and whose user is not staff."""
-    source = _current.get()
-    if not isinstance(source, RequestSource) or source.is_staff:
-        return False
-    with suppress(Exception):  # a user whom the project's function refuses has none
-        return current_tenant() is None
-    return True
 
 
 def run_scope() -> str | None:
@@ -207,7 +236,7 @@ def run_tenant(tenant_id: str | None) -> Iterator[None]:
     of_run = _of_run.set(tenant_id or TENANTLESS_SCOPE)
     chosen = _current.set(None if _current.get() is None else tenant_id)
     try:
-        with callbacks_of_run(tenant_id):
+        with commit_callbacks.bound_to(partial(run_tenant, tenant_id)), callbacks_of_run(tenant_id):
             yield
     finally:
         _current.reset(chosen)
@@ -216,7 +245,7 @@ def run_tenant(tenant_id: str | None) -> Iterator[None]:
 
 def callbacks_of_run(tenant_id: str | None) -> AbstractContextManager[None]:
     """In a `TestCase`, give a run's tenant to the `on_commit()` callbacks that the block adds."""
-    return commit_callbacks.bound_to(partial(_after_attempt, tenant_id))
+    return commit_callbacks.bound_to(partial(_after_attempt, tenant_id), commit_callbacks.held_by_test())
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""An `on_commit()` callback has the same tenant in a `TestCase` as in production."""
+"""An `on_commit()` callback has the tenant of the block that adds it, in a `TestCase` as in production."""
 
 from functools import partial
 from unittest.mock import patch
@@ -9,6 +9,7 @@ from django.db import connection, transaction
 from django.test import override_settings
 
 from tenantfair import task
+from tenantfair.compat import signals
 from tenantfair.middleware import TenantMiddleware
 from tenantfair.tenants import chosen_tenant, current_tenant, tenant
 from tenantfair.testing import drain
@@ -35,13 +36,31 @@ def at_once():
     parent.using(tenant="acme").enqueue()
 
 
+def after_a_block(request):
+    with tenant("globex"), transaction.atomic():
+        later()
+        transaction.set_rollback(True)
+    later()
+
+
+def with_receiver(request):
+    signals.task_enqueued.connect(receiver := lambda **_: later())
+    try:
+        parent.using(tenant="globex").enqueue()
+    finally:
+        signals.task_enqueued.disconnect(receiver)
+
+
 WAYS = {
     "a view": (lambda: request(later), "acme"),
     "an async view": (lambda: request(sync_to_async(later), async_to_sync), "acme"),
     "a task": (lambda: (parent.using(tenant="acme").enqueue(), drain()), "acme"),
     "an immediate task": (at_once, "acme"),
     "a block in a view": (lambda: request(tenant("globex")(later)), "globex"),
-    "a block in a transaction": (lambda: request(transaction.atomic(tenant("globex")(later))), "acme"),
+    "a block in a transaction": (lambda: request(transaction.atomic(tenant("globex")(later))), "globex"),
+    "nested blocks": (transaction.atomic(tenant("acme")(tenant("globex")(later))), "globex"),
+    "after a block": (lambda: request(transaction.atomic(after_a_block)), "acme"),
+    "a receiver of an enqueue": (lambda: request(transaction.atomic(with_receiver)), "globex"),
     "a transaction around the request": (transaction.atomic(lambda: request(later)), None),
     "a callback's callback": (lambda: request(lambda _: transaction.on_commit(later)), "acme"),
 }
@@ -51,7 +70,7 @@ WAYS = {
     "commits", [pytest.param(each, marks=pytest.mark.django_db(transaction=each)) for each in (True, False)]
 )
 @pytest.mark.parametrize("way", WAYS)
-def test_the_callback_has_the_tenant_of_the_commit(django_capture_on_commit_callbacks, way, commits):
+def test_the_callback_has_the_tenant_of_its_block(django_capture_on_commit_callbacks, way, commits):
     act, expected = WAYS[way]
     seen.clear()
     with django_capture_on_commit_callbacks(execute=not commits):

@@ -22,12 +22,10 @@ from rest_framework.exceptions import AuthenticationFailed
 from tenantfair import InvalidTask, frameworks, runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.contrib.celery.results import write_notes
-from tenantfair.exceptions import InvalidTenant
 from tenantfair.middleware import TenantMiddleware
 from tenantfair.models import Run
 from tenantfair.tenants import current_tenant, tenant
 from tests.contrib.celery.project import note
-from tests.support.factories import run_in, snapshot
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -403,40 +401,3 @@ def test_a_refused_users_view_can_still_choose_a_tenant_or_none(in_view, other_s
     in_view(choose, [None, User.DoesNotExist])
 
     assert [run.tenant_id for run in Run.objects.order_by("pk")] == ["chosen", None]
-
-
-@pytest.mark.parametrize(("action", "state"), [(runs.cancel_many, "queued"), (runs.retry_many, "failed")])
-class TestBulkActions:
-    @pytest.fixture(autouse=True)
-    def of_two_tenants(self, state):
-        for tenant_id in ("acme", "globex"):
-            run_in(state, tenant_id=tenant_id, task_path=echo.module_path)
-
-    @pytest.mark.parametrize("answer", [None, User.DoesNotExist, PermissionDenied])
-    @pytest.mark.parametrize("filters", [{}, {"task": echo}])
-    def test_a_lost_tenant_does_not_mean_all(self, in_view, action, answer, filters):
-        before = list(map(snapshot, Run.objects.order_by("pk")))
-        first = "acme" if answer is PermissionDenied else None
-
-        with pytest.raises(InvalidTenant, match="leave tenant_id out"):
-            in_view(partial(action, tenant_id=None, **filters), [first, answer])
-
-        assert list(map(snapshot, Run.objects.order_by("pk"))) == before
-
-    @pytest.mark.parametrize(
-        ("filters", "answer", "is_staff", "changed"),
-        [
-            ({}, None, False, 2),
-            ({"tenant_id": None}, None, True, 2),
-            ({"tenant_id": None}, PermissionDenied, True, 2),
-            ({"tenant_id": None}, "acme", False, 2),
-            ({"tenant_id": None, "task": echo.using(tenant="acme")}, None, False, 1),
-        ],
-    )
-    def test_other_calls_in_a_view_still_work(self, in_view, action, filters, answer, is_staff, changed):
-        call = partial(action, **{"task": echo} | filters)
-
-        assert in_view(call, [None, answer], User(pk=1, is_staff=is_staff)).changed == changed
-
-    def test_none_means_all_outside_a_request(self, action):
-        assert action(tenant_id=None, task=echo).changed == 2

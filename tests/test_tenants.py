@@ -5,6 +5,10 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar, copy_context
+from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,7 +17,7 @@ from django.http import HttpRequest, HttpResponse
 from django.test import RequestFactory, override_settings
 from django.utils.functional import SimpleLazyObject
 
-from tenantfair import runs
+from tenantfair import runs, tenants
 from tenantfair.backend import TenantTask, for_tenant
 from tenantfair.compat import InvalidTask, InvalidTaskBackend
 from tenantfair.exceptions import ConfigurationError, InvalidTenant
@@ -288,3 +292,22 @@ class TestMiddleware:
             pytest.raises(ConfigurationError, match="dotted path"),
         ):
             TenantMiddleware(answer)
+
+
+def test_a_thread_that_inherits_its_context_does_not_inherit_the_tenant(monkeypatch):
+    start, other, seen = threading.Thread.start, ContextVar("other"), []
+
+    def inheriting(thread):  # as Python 3.14 does with `-X thread_inherit_context`
+        thread.run = partial(copy_context().run, thread.run)
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", inheriting)
+    monkeypatch.setattr(tenants, "sys", SimpleNamespace(flags=SimpleNamespace(thread_inherit_context=1)))
+    tenants.keep_from_new_threads.__wrapped__()
+    other.set("kept")
+
+    with tenants.run_tenant("acme"), tenant("globex"), ThreadPoolExecutor(1) as pool:
+        seen += pool.submit(lambda: [current_tenant(), other.get()]).result()
+        seen += [asyncio.run(asyncio.to_thread(current_tenant)), current_tenant()]
+
+    assert seen == [None, "kept", "globex", "globex"]

@@ -21,7 +21,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.module_loading import import_string
 
 from tenantfair import frameworks, schema
-from tenantfair.backend import Options, TenantFairBackend
+from tenantfair.backend import Options, TenantFairBackend, schema_problem
 from tenantfair.checks.catalog import CHECKS, Check
 from tenantfair.compat import InvalidTaskBackend
 from tenantfair.conf import Settings, doubtful_retention, get_settings, tenant_model
@@ -185,12 +185,14 @@ def _router_messages(alias: str) -> Iterator[CheckMessage]:
 
 
 def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """Check that an entry of TASKS uses tenantfair, and that the capped queues exist (W001, W006)."""
+    """Check that an entry of TASKS uses tenantfair, enters schemas, and has the queues (W001, E013, W006)."""
     settings = _settings()
     if not any(_our_entries()) and not (settings and settings.frameworks):
         return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
     if settings is None:
         return []
+    if problem := schema_problem():
+        return [_error("tenantfair.E013", problem)]
     names = [*settings.queue_caps, *settings.queue_limits, *settings.queue_turns, *settings.queue_max_wait]
     problems = map(queue_problem, dict.fromkeys(names))
     return [_warning("tenantfair.W006", problem) for problem in problems if problem]

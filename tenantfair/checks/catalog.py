@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from tenantfair.backend import USE_SCHEMAS
+
 
 class Check(NamedTuple):
     """One system check: its stable id, its meaning and its hint."""
@@ -72,6 +74,11 @@ CHECKS: Final = {
             "tenantfair.E012",
             "TENANT_MODEL names no installed model, or no unique field of it.",
             'Write "app_label.Model", or "app_label.Model.field" if the tenant id is not the primary key.',
+        ),
+        Check(
+            "tenantfair.E013",
+            "The project uses django-tenants, but a task backend would run every task in the public schema.",
+            USE_SCHEMAS,
         ),
         Check(
             "tenantfair.W001",

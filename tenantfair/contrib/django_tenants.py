@@ -5,41 +5,35 @@ TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenants
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Final
+from functools import cache
+from typing import Any
 
-from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.apps import apps
 from django.core import checks
+from django.core.exceptions import ValidationError
 from django.db import router
-from django.db.models import BigIntegerField, Func
+from django.db.models import Model
+from django.db.models.expressions import RawSQL
+from django.db.models.signals import pre_save
 from django_tenants.utils import get_tenant_model
 
 from tenantfair.backend import TenantFairBackend
-from tenantfair.compat import AnyTask, InvalidTaskBackend
-from tenantfair.conf import get_settings
-from tenantfair.db import Database
+from tenantfair.compat import InvalidTaskBackend
 from tenantfair.db.tenant_schemas import (
-    is_task_starting,
+    followed_by_loops,
     is_tenant_app,
     public_schema,
     schema_restored,
     tenant_connection,
 )
 from tenantfair.exceptions import InvalidTenant, SchemaNotReady
+from tenantfair.sql import statement
 from tenantfair.tenants import TENANTLESS, Tenantless, chosen_tenant
 
 __all__ = ["DjangoTenantsBackend", "current"]
-
-# NULL if the schema is missing. A schema that is dropped and created again gets another.
-_SCHEMA_OID: Final = Func(
-    "schema_name",
-    template="to_regnamespace(quote_ident(%(expressions)s))::oid::bigint",
-    output_field=BigIntegerField(),
-)
-# The OIDs of the schemas that this process has found ready.
-_ready: Final[set[int]] = set()
 
 
 def current() -> str | Tenantless:
@@ -61,32 +55,12 @@ class DjangoTenantsBackend(TenantFairBackend):
         from tenantfair.execution import leftovers  # noqa: PLC0415 - it needs the models, unlike @task
 
         connection = _connection()
-        # A worker is always watching. With this, the schema reaches thread pools under `drain()` too.
-        with schema_restored(), leftovers.watching():
+        # A worker is always watching. With this, the schema reaches the threads of a cancel's receivers too.
+        with schema_restored(), leftovers.watching(), followed_by_loops(connection):
             connection.set_schema_to_public()
             if tenant_id is not None and tenant_id != public_schema():
-                # PostgreSQL skips a missing schema on the search path, so the task would work in public.
-                tenants = get_tenant_model()._base_manager.using(connection.alias)
-                if must_wait := is_task_starting.get() and get_settings().wait_for_schema:
-                    tenants = tenants.annotate(tenantfair_schema_oid=_SCHEMA_OID)
-                if (tenant := tenants.filter(schema_name=tenant_id).first()) is None:
-                    raise InvalidTenant("django-tenants has no tenant whose schema is the run's tenant id")
-                connection.set_tenant(tenant)
-                if must_wait:
-                    _require_ready(connection.alias, tenant.tenantfair_schema_oid)
+                _enter(connection, tenant_id)
             yield
-
-    def call_task(self, task: AnyTask, args: list[Any], kwargs: dict[str, Any]) -> Any:
-        """Call the task. An event loop has its own connection object, which cache keys and storages read."""
-        if not iscoroutinefunction(task.func):
-            return super().call_task(task, args, kwargs)
-        tenant = _connection().tenant
-
-        async def in_schema() -> Any:
-            _connection().set_tenant(tenant)
-            return await task.acall(*args, **kwargs)
-
-        return async_to_sync(in_schema)()
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Add E102: django-tenants is set up, and tenantfair is one of its shared apps only."""
@@ -102,6 +76,29 @@ class DjangoTenantsBackend(TenantFairBackend):
             yield "tenantfair belongs in SHARED_APPS only: no worker claims runs in a tenant's schema"
 
 
+def guard_used_names() -> None:
+    """Keep a new customer from inheriting the runs and periodic tasks that its schema name still has."""
+    for model in apps.get_models():
+        if issubclass(model, get_tenant_model()):  # a proxy sends the signal under its own name
+            pre_save.connect(_refuse_used_name, sender=model)
+
+
+def _refuse_used_name(instance: Any, raw: bool, **_: Any) -> None:
+    from tenantfair import databases, schema  # noqa: PLC0415 - they need the models, unlike @task
+    from tenantfair.runs.actions.removal import has_work  # noqa: PLC0415
+
+    if raw or not instance._state.adding or (name := instance.schema_name) == public_schema():
+        return
+    shared = databases.aliases()
+    for alias in dict.fromkeys([*shared, *map(str, databases.backends_aliases().values())]):
+        if schema.has_tables(alias) and has_work(name, alias):
+            using = "" if alias in shared else f", using={alias!r}"
+            raise ValidationError(
+                f"The schema name {name!r} still has runs or periodic tasks, which a new tenant would"
+                f" inherit. Call runs.remove_tenant({name!r}{using}) first."
+            )
+
+
 _NOT_SET_UP = 'DjangoTenantsBackend needs TENANT_APPS and the ENGINE "django_tenants.postgresql_backend"'
 
 
@@ -111,21 +108,35 @@ def _connection() -> Any:
     return connection
 
 
-def _require_ready(alias: str, schema_oid: int | None) -> None:
-    """Raise `SchemaNotReady` if a task would get shared tables in place of those of the active schema.
+def _enter(connection: Any, schema: str) -> None:
+    """Activate a tenant's schema with one query, unless a task would get the tables of `public` there.
 
-    django-tenants commits a tenant's row before it creates and migrates the schema.
+    PostgreSQL skips what is missing on the search path, and django-tenants commits a tenant's row before it
+    creates and migrates the schema. A later migration can also reach `public` first.
     """
-    if schema_oid is None:
+    models, tables = _tenant_models(connection.alias)
+    borrowed = RawSQL(statement("borrowed_tables"), [tables, schema, schema])  # noqa: S611 - our file
+    tenants = get_tenant_model()._base_manager.using(connection.alias).annotate(tenantfair_borrowed=borrowed)
+    if (tenant := next(iter(tenants.filter(schema_name=schema).order_by()), None)) is None:
+        raise InvalidTenant("django-tenants has no tenant whose schema is the run's tenant id")
+    if (lacking := vars(tenant).pop("tenantfair_borrowed")) is None:
         raise SchemaNotReady("the tenant's schema does not exist yet")
-    if schema_oid in _ready:
-        return
-    tables = [
-        model._meta.db_table
-        for model in apps.get_models(include_auto_created=True)
-        # The router of django-tenants answers for the active schema.
-        if model._meta.can_migrate(alias) and router.allow_migrate_model(alias, model)
-    ]
-    if lacking := Database(alias).rows("borrowed_tables", {"tables": tables, "schema": schema_oid}):
-        raise SchemaNotReady(f"the tenant's schema has no table {lacking[0][0]} yet")
-    _ready.add(schema_oid)
+    connection.set_tenant(tenant)
+    for table in lacking:
+        # The routers answer for the active schema. A tenant of another type does not get this table.
+        if router.allow_migrate_model(connection.alias, models[table]):
+            raise SchemaNotReady(f"the tenant's schema has no table {table} yet")
+
+
+@cache
+def _tenant_models(alias: str) -> tuple[dict[str, type[Model]], str]:
+    """Return the models of all tenant apps by their tables, and those tables as the text of an array."""
+    models = {
+        model._meta.db_table: model
+        for config in apps.get_app_configs()
+        if is_tenant_app(config.name)
+        for model in config.get_models(include_auto_created=True)
+        if model._meta.can_migrate(alias)
+    }
+    # Converted once, because the driver would take longer for the list than the server for the query.
+    return models, "{" + json.dumps(sorted(models), ensure_ascii=False)[1:-1] + "}"

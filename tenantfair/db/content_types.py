@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from pkgutil import resolve_name
 from typing import Any, Final
@@ -15,7 +17,7 @@ from weakref import WeakKeyDictionary
 
 from django.db import connections
 
-from tenantfair.db.tenant_schemas import has_schemas, is_tenant_app, public_schema, tenant_connection
+from tenantfair.db.tenant_schemas import has_schemas, is_tenant_app, tenant_connection
 
 MANAGER: Final = "django.contrib.contenttypes.models.ContentTypeManager"
 
@@ -35,6 +37,16 @@ def cache_by_schema() -> None:
         manager._cache = property(_get_cache, lambda self, cache: vars(self).update(_cache=cache))
 
 
+@contextmanager
+def kept() -> Iterator[None]:
+    """Keep the block from clearing the cache that this event loop reads, as a new connection would."""
+    before = _last_used.set((None, None))
+    try:
+        yield
+    finally:
+        _last_used.reset(before)
+
+
 def _get_cache(manager: object) -> Any:
     if "_cache" not in vars(manager):
         raise AttributeError("_cache")
@@ -49,8 +61,8 @@ def _get_cache(manager: object) -> Any:
     by_connection, schema = cache.setdefault(None, WeakKeyDictionary()), connection.schema_name
     if schema not in (by_schema := by_connection.get(connection, {})):
         by_schema = by_connection[connection] = {schema: {}}
-    # A pool's thread shares the loop's context, and passes through `public` without looking anything up.
-    if by_schema[schema] or schema != public_schema() or last in (None, connection):
+    # A pool's thread shares the loop's context, and may switch schemas without looking anything up.
+    if by_schema[schema] or last in (None, connection):
         _last_used.set((connection, tenant))
     return by_schema[schema]
 

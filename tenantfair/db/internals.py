@@ -12,16 +12,20 @@ from contextvars import Context
 from functools import partial
 from io import StringIO
 from pkgutil import resolve_name
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import psycopg
 from asgiref import sync
+from django.apps import apps
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.adapt import AdaptersMap
 
 from tenantfair.compat import TaskResult
 from tenantfair.db import content_types
+
+BLOCK: Final = "django_tenants.models.TenantMixin"
+DECORATORS: Final = ("django_tenants.utils.schema_context", "django_tenants.utils.tenant_context")
 
 
 class Use(NamedTuple):
@@ -44,6 +48,10 @@ def _used() -> Iterator[Use]:
     )
     if content_types.are_per_schema():
         yield Use(content_types.MANAGER, "_cache", lambda kind: kind())
+    if apps.is_installed("django_tenants"):
+        yield Use(BLOCK, "_previous_tenant")
+        yield from (Use(decorator, "_recreate_cm") for decorator in DECORATORS)
+    yield Use("django.db.utils.ConnectionHandler", "create_connection")
     yield Use("django.core.management.base.OutputWrapper", "_out", lambda kind: kind(StringIO()))
     yield Use(
         "django.db.backends.base.schema.BaseDatabaseSchemaEditor",

@@ -14,9 +14,8 @@ from django.db import DEFAULT_DB_ALIAS, connections
 P = ParamSpec("P")
 T = TypeVar("T")
 
-# Whether the backend's context is being entered to call a task, which can wait for its schema. The receivers
-# of a cancel or a failure cannot.
-is_task_starting: Final = ContextVar("tenantfair_is_task_starting", default=False)
+# The connection in whose schema the event loops of this context begin. Django gives each loop its own.
+followed: Final = ContextVar[Any]("tenantfair_followed_connection", default=None)
 
 
 def public_schema() -> str:
@@ -70,11 +69,21 @@ def with_current_schema(function: Callable[P, T]) -> Callable[P, T]:
     tenant, include_public = caller.tenant, caller.include_public_schema
 
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
-        with schema_restored() as connection:
+        with schema_restored() as connection, followed_by_loops(connection):
             connection.set_tenant(tenant, include_public)
             return function(*args, **kwargs)
 
     return call
+
+
+@contextmanager
+def followed_by_loops(connection: Any) -> Iterator[None]:
+    """Let the block's event loops begin in the schema that `connection` has by then."""
+    before = followed.set(connection)
+    try:
+        yield
+    finally:
+        followed.reset(before)
 
 
 @contextmanager

@@ -28,7 +28,6 @@ from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, tas
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
-from tenantfair.db.tenant_schemas import is_task_starting
 from tenantfair.exceptions import SchemaNotReady, TaskTimeout
 from tenantfair.execution import refusals
 from tenantfair.execution.context import (
@@ -39,7 +38,7 @@ from tenantfair.execution.context import (
 )
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import SharedCaches
-from tenantfair.execution.leftovers import processes
+from tenantfair.execution.leftovers import keeping_schema, processes
 from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
 from tenantfair.execution.results import change, from_lease, task_errors
 from tenantfair.execution.sessions import task as sessions
@@ -263,14 +262,18 @@ class _Execution:
             if caches is not None:
                 caches.install()
                 stack.callback(caches.close)
+            stack.enter_context(keeping_schema())
             entered = stack.enter_context(ExitStack())
             try:
-                self._enter(entered, is_starting=failure is None)
+                entered.enter_context(hooks.attempt_context(self.backend, tenant_id))
             except AttemptEnded as ended:  # it got no turn for its query
                 return ended.outcome
             except SchemaNotReady as error:
-                return self._await_schema(error)
+                if failure is None:
+                    return self._await_schema(error)
+                hooks.note_failed_context()  # the task has run, so its failure still counts
             except BaseException as error:  # like a task's, any error of the context fails one attempt
+                hooks.note_failed_context()
                 if isinstance(outcome := self._retry(error), Retry | Failed):
                     hooks.count_error()
                 return outcome
@@ -281,14 +284,6 @@ class _Execution:
             except Exception as error:
                 outcome = self._retry(error)
             return self._leave(entered, outcome)
-
-    def _enter(self, entered: ExitStack, *, is_starting: bool) -> None:
-        """Enter the backend's context."""
-        token = is_task_starting.set(is_starting)
-        try:
-            entered.enter_context(hooks.attempt_context(self.backend, self.attempt.lease.tenant_id))
-        finally:
-            is_task_starting.reset(token)
 
     def _await_schema(self, error: SchemaNotReady) -> Abandoned:
         """Postpone the run. It comes back every few seconds, so only the first time is logged."""

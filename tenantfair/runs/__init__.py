@@ -52,12 +52,13 @@ from tenantfair.runs.reading import RunView, get
 from tenantfair.runs.states import STATE_EXPRESSION, State, state_of
 from tenantfair.runs.upkeep.pruning import PruneResult, prune
 from tenantfair.runs.watching import Status, await_, status, wait
-from tenantfair.tenants import TENANTLESS
+from tenantfair.tenants import ALL_TENANTS, TENANTLESS
 
 _OLD_MODULES = {"bulk": BulkResult, "finishing": Settlement, "pruning": PruneResult, "removal": RemovalResult}
 sys.modules.update({f"{__name__}.{old}": sys.modules[kind.__module__] for old, kind in _OLD_MODULES.items()})
 
 __all__ = [
+    "ALL_TENANTS",
     "MAX_SIGNALS",
     "STATE_EXPRESSION",
     "TENANTLESS",

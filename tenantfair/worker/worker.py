@@ -190,6 +190,7 @@ class Worker:
                 _refuse_open_transaction(alias)
                 # Before anything is connected: another driver would reject our connection options.
                 Database(alias).require_postgresql()
+            preflight.check_schemas()
             preflight.check_libraries(self.config)
             preflight.check_interpreter(self.config)
             preflight.check_keys(self.config)

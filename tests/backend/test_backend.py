@@ -187,7 +187,7 @@ class TestOptionsOfTheApi:
                 assert Run.objects.count() == 1
                 assert task.get_backend().get_result(str(one)).id == str(one)
                 assert runs.cancel_many(task=task, tenant_id="acme", dry_run=True).matched == 2
-                assert runs.cancel_many(task=task).changed == 2
+                assert runs.cancel_many(tenant_id=runs.ALL_TENANTS, task=task).changed == 2
 
     @pytest.mark.slow
     def test_runs_of_several_databases_are_not_enqueued_together(self) -> None:

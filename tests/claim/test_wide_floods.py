@@ -64,7 +64,7 @@ def by_celery():
 def by_retry():
     for each in TENANTS:
         run_in("failed", tenant_id=each, queue_name="slow")
-    runs.retry_many(state="failed")
+    runs.retry_many(tenant_id=runs.ALL_TENANTS, state="failed")
 
 
 def after_a_pause(pause, resume, what):
@@ -173,7 +173,7 @@ def test_a_key_wakes_the_queue_of_its_next_run():
 def test_a_retry_wakes_each_of_its_queues():
     for queue in ("slow", "mail"):
         run_in("failed", queue_name=queue)
-    runs.retry_many(state="failed")
+    runs.retry_many(tenant_id=runs.ALL_TENANTS, state="failed")
     assert len(claimed("mail").leases) == 1
 
 

@@ -72,7 +72,9 @@ def test_ages_and_time_limits():
     with pytest.raises(WaitTimeout):
         runs.wait(waiting.run_id, timeout="1ms")
     assert [runs.prune(older_than=age).deleted for age in ("2 days", "12h")] == [0, 1]
-    assert [runs.cancel_many(before=age).changed for age in ("2 days", "12h")] == [0, 1]
+    assert [
+        runs.cancel_many(tenant_id=runs.ALL_TENANTS, before=age).changed for age in ("2 days", "12h")
+    ] == [0, 1]
 
 
 @pytest.mark.django_db
@@ -88,7 +90,7 @@ def test_a_time_of_day_is_refused_where_a_moment_is_allowed_too(text):
     for call in (
         lambda: runs.enqueue(add, args=[1, 2], tenant_id="acme", run_after=text),
         lambda: runs.enqueue(add, args=[1, 2], tenant_id="acme", expires=text),
-        lambda: runs.cancel_many(before=text),
+        lambda: runs.cancel_many(tenant_id=runs.ALL_TENANTS, before=text),
         lambda: drain(now=text),
     ):
         with pytest.raises(InvalidRun, match="time of day"):

@@ -92,7 +92,7 @@ def reap():
 
 CALLS = {
     "cancel": lambda: runs.cancel(runs.enqueue(echo, tenant_id="acme")),
-    "cancel_many": lambda: (runs.enqueue(echo, tenant_id="acme"), runs.cancel_many(task=echo)),
+    "cancel_many": lambda: (runs.enqueue(echo, tenant_id="acme"), runs.cancel_many(tenant_id="acme")),
     "cancel_batch": lambda: runs.cancel_batch(runs.enqueue_batch([runs.NewRun(task=echo)], tenant_id="acme")),
     "cancel of a Celery task": lambda: runs.cancel(delay().id),
     "revoke": lambda: delay().revoke(),
@@ -109,11 +109,19 @@ def test_the_caller_and_the_receivers_each_have_their_scope(heard, name, own):
     assert {account for each in heard for account in each} == {"acme"}
 
 
+@pytest.mark.parametrize("name", ["cancel", "cancel_delayed"])
+def test_a_block_that_has_ended_before_the_commit_is_not_taken_for_the_callers_scope(heard, name):
+    run_id = delay().id if name == "cancel_delayed" else runs.enqueue(echo, tenant_id="acme")
+    with scoped("globex"), transaction.atomic(), tenant("acme"):
+        runs.cancel(run_id)
+    assert {account for each in heard for account in each} == {"acme"}
+
+
 def test_one_cancel_of_the_callers_and_other_tenants_runs_keeps_each_scope(heard):
     for owner in ("acme", "globex", "acme"):
         runs.enqueue(echo, tenant_id=owner)
     with scoped("globex"), tenant("globex"):
-        runs.cancel_many(task=echo)
+        runs.cancel_many(tenant_id=runs.ALL_TENANTS, task=echo)
         assert scopes() == ["globex"] * 4
     assert sorted(heard) == [["acme"] * 4, ["globex"] * 4]
 

@@ -39,7 +39,6 @@ from tenantfair.models import Run
 def outcomes():
     return [[run.tenant_id, app.AsyncResult(str(run.run_id)).result] for run in Run.objects.order_by("pk")]
 """
-TENANT_FIRST = snippet("When a task sends another customer's task")
 
 
 def outcomes(folder, settings, celery, send, models=""):
@@ -92,7 +91,7 @@ def test_the_message_group_is_the_tenant(tmp_path):
                 where.delay()
             where.delay()
     """
-    settings = snippet("Switch") + TENANT_FIRST
+    settings = snippet("Switch")
     found = outcomes(tmp_path, settings, with_recipe("With a message group"), send)
     assert found == [[tenant, "public"] for tenant in ("acme", "globex", "shop", None)]
 
@@ -192,12 +191,7 @@ def test_the_memory_limit_in_the_table_of_flags_equals_celerys_kibibytes():
     assert size(ours[0].split()[1]) == int(theirs[0].split()[1]) * 1024
 
 
-@pytest.mark.parametrize(
-    ("setting", "owner"), [("", "acme"), (TENANT_FIRST, "globex")], ids=["default", "first"]
-)
-def test_a_task_sends_another_customers_task_as_its_own_unless_the_function_is_first(
-    tmp_path, setting, owner
-):
+def test_a_task_sends_another_customers_task_as_that_customers(tmp_path):
     relay = """
         @app.task
         def where():
@@ -210,8 +204,8 @@ def test_a_task_sends_another_customers_task_as_its_own_unless_the_function_is_f
             with tenant("acme"):
                 where.delay()
     """
-    found = outcomes(tmp_path, snippet("Switch") + setting, snippet("Switch", 1) + dedent(relay), send)
-    assert found == [["acme", None], [owner, "sent 1"]]
+    found = outcomes(tmp_path, snippet("Switch"), snippet("Switch", 1) + dedent(relay), send)
+    assert found == [["acme", None], ["globex", "sent 1"]]
 
 
 def test_work_that_is_sent_at_once_takes_turns_within_the_limit_of_its_queue(tmp_path):

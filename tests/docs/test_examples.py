@@ -220,7 +220,7 @@ def test_the_grants_are_enough_for_each_role() -> None:
         call_command("tenantfair_inspect", "--scope", "acme")
         call_command("tenantfair_health", "--min-workers=0")
         call_command("tenantfair_prune", "--older-than", "0s")
-        runs.retry_many(state="failed")
+        runs.retry_many(tenant_id=runs.ALL_TENANTS, state="failed")
         assert runs.remove_tenant("acme").removed
         cursor.execute("SET ROLE shop_web")
         with pytest.raises(RunNotFound):

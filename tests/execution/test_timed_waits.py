@@ -112,7 +112,9 @@ def test_a_signal_after_a_timeout_is_kept_from_retries(outcome, expected, is_run
     assert result_of(run_id, "1m") == expected
 
 
-@pytest.mark.parametrize("retry", [runs.retry, lambda _: runs.retry_many(task=approve)])
+@pytest.mark.parametrize(
+    "retry", [runs.retry, lambda _: runs.retry_many(tenant_id=runs.ALL_TENANTS, task=approve)]
+)
 @pytest.mark.parametrize("sent", ["before", "after", None])
 def test_an_operators_retry_sees_a_late_signal(retry, sent):
     run_id = enqueue()

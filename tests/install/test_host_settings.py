@@ -35,8 +35,13 @@ def test_an_incident_from_the_explanation_to_the_removal(made, settings, name, v
     assert runs.explain_tenant("acme").reason == "no_worker"
     assert leases.stale(5)[0].overdue > timedelta(days=1)
     assert leases.reap(actor="ann", limit=5).retried == 1
-    assert runs.retry_many(state="failed", before=timedelta(0)).changed == 1
-    assert runs.cancel_many(state="waiting", before=datetime.now().astimezone()).changed == 1
+    assert runs.retry_many(tenant_id=runs.ALL_TENANTS, state="failed", before=timedelta(0)).changed == 1
+    assert (
+        runs.cancel_many(
+            tenant_id=runs.ALL_TENANTS, state="waiting", before=datetime.now().astimezone()
+        ).changed
+        == 1
+    )
     assert runs.remove_tenant("acme").removed
     assert AuditEntry.objects.using("default").filter(action="remove_tenant").exists()
 

@@ -90,7 +90,7 @@ class Keys(RuleBasedStateMachine):
     @precondition(lambda self: "failed" in self.ends.values())
     @rule()
     def retry(self):
-        runs.retry_many(state="failed")
+        runs.retry_many(tenant_id=runs.ALL_TENANTS, state="failed")
         self.ends = {run_id: end for run_id, end in self.ends.items() if end != "failed"}
 
     @invariant()

@@ -51,7 +51,6 @@ def check_app() -> list[CheckMessage]:
         app = options.get_app()
         options.tenant_function()
         options.first_priority()
-        options.is_tenant_first()
         options.isolates_soft_limits()
     except ConfigurationError as error:
         return [Error(str(error), id="tenantfair.E201")]

@@ -24,6 +24,7 @@ from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.new import run_defaults
+from tenantfair.runs.notifying import hooks
 from tenantfair.runs.states import STATE_EXPRESSION, State
 from tenantfair.tenants import TENANTLESS
 
@@ -118,4 +119,4 @@ def fail(app: Celery, message: Message, error: BaseException) -> None:
         return
     request = Context(tracer.readable_request(app.tasks[_ANNOUNCE], message))
     with backlog.exempt():
-        app.backend.mark_as_failure(message.task_id, error, request=request)
+        app.backend.mark_as_failure(message.task_id, error, request=request if hooks.may_call() else None)

@@ -20,7 +20,7 @@ NAME: Final = "celery"
 SETTING: Final = "TENANTFAIR['CELERY']"
 URL: Final = "tenantfair://"
 
-_KEYS: Final = ("APP", "TENANT", "TENANT_FIRST", "FIRST_PRIORITY", "ISOLATE_SOFT_LIMITS")
+_KEYS: Final = ("APP", "TENANT", "FIRST_PRIORITY", "ISOLATE_SOFT_LIMITS")
 _DEFAULT_SIZE_LIMIT: Final = 16 * 1024 * 1024
 
 # It takes a task's name, args and kwargs, and a dictionary with its "options" and "headers".
@@ -48,15 +48,6 @@ def tenant_function() -> _TenantFunction | None:
             f"{SETTING}['TENANT'] must take (name, args, kwargs), and may take options and headers: {error}"
         ) from None
     return lambda name, args, kwargs, more: function(name, args, kwargs, **{key: more[key] for key in wanted})
-
-
-def is_tenant_first() -> bool:
-    """Return whether that function is asked even for a task that would inherit a tenant."""
-    if not isinstance(value := _options().get("TENANT_FIRST", False), bool):
-        raise ConfigurationError(f"{SETTING}['TENANT_FIRST'] is True or False, not {shown(value)}")
-    if value and _options().get("TENANT") is None:
-        raise ConfigurationError(f"{SETTING}['TENANT_FIRST'] needs a function in {SETTING}['TENANT']")
-    return value
 
 
 def isolates_soft_limits() -> bool | None:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from typing import Final
 from uuid import UUID, uuid5
 
@@ -19,25 +18,23 @@ from tenantfair.contrib.celery.tasks import CeleryTask, task_named
 from tenantfair.core import payloads
 from tenantfair.core.values import supports_priorities
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
-from tenantfair.exceptions import DatabasesUnavailable, RunExists, RunNotFound
+from tenantfair.exceptions import DatabasesUnavailable, InvalidTenant, RunExists, RunNotFound
 from tenantfair.execution.sessions.other_connections import on_other_connections
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.enqueuing.creating import create
 from tenantfair.runs.new import Preparation, run_defaults
-from tenantfair.telemetry.logs import EventLog
 from tenantfair.tenants import (
     TENANTLESS,
     TenantKey,
     Tenantless,
     chosen_tenant,
+    is_in_tenant_block,
     run_scope,
     tenant_from,
     unless_refused,
 )
-
-log = EventLog(logging.getLogger("tenantfair.runs"))
 
 _HIGHEST_PRIORITY: Final = 100
 
@@ -140,7 +137,9 @@ def new_run(message: Message) -> runs.NewRun:
     task = task_named(message.name)
     tenant = _tenant(message, unless_refused(_other_schema(message, task)) or _current_tenant(task))
     if current.is_for_loop.get() and not message.is_celerys_own and _is_public_by_default(tenant):
-        _warn_of_loop()
+        raise InvalidTenant(
+            "an event loop does not know the request's schema: write `await sync_to_async(task.delay)(...)`"
+        )
     return runs.NewRun(
         task=task,
         args=[message.stored()],
@@ -158,15 +157,6 @@ def _is_public_by_default(tenant: TenantKey | Tenantless) -> bool:
     if connection is None or connection.schema_name != public or tenant not in (TENANTLESS, public):
         return False
     return get_settings().has_tenants and run_scope() is None and chosen_tenant() is None
-
-
-@cache
-def _warn_of_loop() -> None:
-    log.warning(
-        "sent_for_public",
-        "An event loop has sent a Celery task for the public schema, because its own connection is not in the"
-        " request's. In an async view, write `await sync_to_async(task.delay)(...)`. This is logged once",
-    )
 
 
 def run_priority(message: Message) -> int:
@@ -198,8 +188,7 @@ def _tenant(message: Message | None, tenant: TenantKey | Tenantless | None) -> T
         return TENANTLESS
     # Celery's own tasks have arguments that the project's function does not know.
     is_projects = message is not None and not message.is_celerys_own
-    is_asked = tenant is None or options.is_tenant_first()
-    if is_asked and message and is_projects and (function := options.tenant_function()):
+    if message and is_projects and not is_in_tenant_block() and (function := options.tenant_function()):
         args, kwargs, _ = message.decode(options.get_app())
         given = {**message.options, "queue": message.queue, "priority": message.priority}
         named = function(message.name, args, kwargs, {"options": given, "headers": dict(message.headers)})

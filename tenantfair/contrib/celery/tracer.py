@@ -20,7 +20,7 @@ from celery.app.task import Context
 from celery.exceptions import MaxRetriesExceededError, Reject
 from kombu.utils.imports import symbol_by_name
 
-from tenantfair.contrib.celery import batches, current
+from tenantfair.contrib.celery import batches, current, options
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.notifying import hooks
@@ -151,6 +151,9 @@ def call(task: Task, request: dict[str, Any]) -> Traced:
 def fail(task: Task, request: dict[str, Any], error: BaseException) -> None:
     """Do for an error that the tracer has not seen what it does for one of the task's."""
     context = Context(request, called_directly=False)
+    if not hooks.may_call():
+        task.backend.mark_as_failure(context.id, error, request=_quiet(task, context), call_errbacks=False)
+        return
     task.request_stack.push(context)
     try:
         task.backend.mark_as_failure(
@@ -176,6 +179,9 @@ def fail(task: Task, request: dict[str, Any], error: BaseException) -> None:
 def revoke(task: Task, request: dict[str, Any], reason: Literal["expired", "revoked", "terminated"]) -> None:
     """Tell the result backend and the receivers of `task_revoked` that the task will not run, or not end."""
     context = Context(request)
+    if not hooks.may_call():
+        task.backend.mark_as_revoked(context.id, reason, request=_quiet(task, context))
+        return
     task.backend.mark_as_revoked(
         context.id, reason, request=context, store_result=reason != "expired" or _stores_errors(task, context)
     )
@@ -186,6 +192,11 @@ def revoke(task: Task, request: dict[str, Any], reason: Literal["expired", "revo
         signum=None,
         expired=reason == "expired",
     )
+
+
+def _quiet(task: Task, request: Context) -> Context | None:
+    """Return the request only for our result backend. Another would call a chord's error callbacks here."""
+    return request if task.app.conf.result_backend == options.URL else None
 
 
 def _stores_errors(task: Task, request: Context) -> bool:

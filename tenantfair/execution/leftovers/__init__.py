@@ -3,6 +3,6 @@
 from __future__ import annotations
 
 from tenantfair.execution.leftovers.attempts import ending, kill_all, stopper
-from tenantfair.execution.leftovers.hooks import watching
+from tenantfair.execution.leftovers.hooks import keeping_schema, watching
 
-__all__ = ["ending", "kill_all", "stopper", "watching"]
+__all__ = ["ending", "keeping_schema", "kill_all", "stopper", "watching"]

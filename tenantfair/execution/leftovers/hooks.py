@@ -1,7 +1,7 @@
-"""Wraps the functions of the standard library that start a thread, a job or a process.
+"""Wraps the functions of the standard library that start a thread, a job or a process, and one of Django's.
 
-The wrappers are in place during `watching()`: in workers, and wherever the backend for django-tenants enters
-a schema, as for a cancel in a web process.
+The wrappers are in place during `watching()`: in workers, and with django-tenants wherever a task runs or a
+backend enters a schema, as for a cancel in a web process.
 
 The system does not tell which thread has started a process, nor Python which has started a thread. Outside
 an attempt, the wrappers only pass the call on.
@@ -24,12 +24,12 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from django.db.backends.signals import connection_created
+from django.db.utils import ConnectionHandler
 
 from tenantfair import process_table
-from tenantfair.conf import get_settings
 from tenantfair.db import content_types
-from tenantfair.db.tenant_schemas import with_current_schema
-from tenantfair.execution.leftovers import owners, processes, threads
+from tenantfair.db.tenant_schemas import followed_by_loops, tenant_connection
+from tenantfair.execution.leftovers import owners, processes, schemas, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
 from tenantfair.execution.sessions.task import running
 from tenantfair.runs.attempts.progress import current_meter, with_current_meter
@@ -44,13 +44,12 @@ _is_submitting: Final = ContextVar("tenantfair_is_submitting", default=False)
 
 def _start_thread(start: Callable[..., None], thread: threading.Thread) -> None:
     owner = owners.current()
-    inherits = (
-        current_meter() is not None and not _is_submitting.get() and get_settings().threads_inherit_schema
-    )
-    if (owner or inherits) and thread.ident is None and not thread.name.startswith("tenantfair-"):
-        run = with_current_meter(with_current_schema(thread.run) if inherits else thread.run)
+    is_foreign = thread.ident is None and not thread.name.startswith("tenantfair-")
+    own = thread.run
+    run = schemas.for_thread(own) if is_foreign and not _is_submitting.get() else own
+    if is_foreign and (owner or (current_meter() and not _is_submitting.get()) or run is not own):
         # It must remain a method: Sentry takes its function, and calls that with the thread.
-        vars(thread)["run"] = MethodType(partial(_run_thread, owner, run), thread)
+        vars(thread)["run"] = MethodType(partial(_run_thread, owner, with_current_meter(run)), thread)
     start(thread)
 
 
@@ -70,10 +69,8 @@ def _submit(submit: Callable[..., Any], pool: object, job: Any, /, *args: Any, *
     owner = owners.current()
     # Other interpreters, which a subclass may use, take only what can be pickled.
     if type(pool).__module__ != "concurrent.futures.interpreter":
-        if current_meter() is not None:
-            job = with_current_schema(job)
         idents = _pool_threads.setdefault(pool, set())
-        job = partial(_run_job, Helper(owner), idents, with_current_meter(job))
+        job = partial(_run_job, Helper(owner), idents, with_current_meter(schemas.for_job(job)))
     before = _is_submitting.set(True)
     try:
         future = submit(pool, job, *args, **kwargs)
@@ -129,6 +126,7 @@ _WRAPPERS: Final[list[tuple[object, str, Callable[..., Any]]]] = [
     (ThreadPoolExecutor, "submit", _submit),
     (subprocess.Popen, "__init__", _popen),
     (BaseProcess, "start", _start_process),
+    (ConnectionHandler, "create_connection", schemas.create_connection),
 ]
 _RECEIVERS: Final = (running.on_connect, threads.on_connect)
 
@@ -175,6 +173,17 @@ _hooks: Final = _Hooks()
 def watching() -> Iterator[None]:
     """Notice what tasks start and which connections they open, during the block. Blocks may overlap."""
     with _hooks:
+        yield
+
+
+@contextmanager
+def keeping_schema() -> Iterator[None]:
+    """Keep a task's threads, event loops and blocks in its schema, if the project uses django-tenants."""
+    if (connection := tenant_connection()) is None:
+        yield
+        return
+    schemas.separate_blocks()
+    with _hooks, followed_by_loops(connection):
         yield
 
 

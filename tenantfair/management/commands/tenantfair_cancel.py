@@ -20,4 +20,4 @@ class Command(BulkCommand):
     past_tense = "cancelled"
 
     def act(self, **arguments: Any) -> runs.BulkResult:
-        return runs.cancel_many(**arguments)
+        return runs.cancel_many(**{"tenant_id": runs.ALL_TENANTS, **arguments})

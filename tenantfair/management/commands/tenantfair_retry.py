@@ -20,4 +20,4 @@ class Command(BulkCommand):
     past_tense = "retried"
 
     def act(self, **arguments: Any) -> runs.BulkResult:
-        return runs.retry_many(**arguments)
+        return runs.retry_many(**{"tenant_id": runs.ALL_TENANTS, **arguments})

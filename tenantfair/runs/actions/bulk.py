@@ -9,23 +9,21 @@ from __future__ import annotations
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass, fields, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from django.db import Error, IntegrityError, OperationalError, connections, transaction
+from django.db import IntegrityError, OperationalError, transaction
 from django.db.models import QuerySet
 from django.db.models.functions import Now
 
 from tenantfair import audit, databases
-from tenantfair.compat import AnyTask, Task, task_backends
+from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import get_settings
 from tenantfair.core import values
 from tenantfair.core.task_options import UniqueKey
 from tenantfair.db import Database, plans, wakeups
-from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import AuditEntry, Run
 from tenantfair.models.batches import BATCHES_PER_COMMIT
@@ -35,11 +33,9 @@ from tenantfair.runs.batches import marking
 from tenantfair.runs.enqueuing import unique_keys
 from tenantfair.runs.new import run_defaults
 from tenantfair.runs.notifying import announcing
-from tenantfair.runs.outcomes import UNSET
-from tenantfair.runs.reading.owners import Owner
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, Word, ids_in_states, in_states
 from tenantfair.runs.successors import serial_keys
-from tenantfair.tenants import TENANTLESS, current_tenant, is_request_without_tenant
+from tenantfair.tenants import ALL_TENANTS, AllTenants, TenantKey, Tenantless
 
 BATCH_SIZE: Final = 1_000
 # The pauses, in seconds, before each further try of the runs that were locked.
@@ -76,7 +72,7 @@ Record = Callable[[BulkResult, Counter[str]], None]
 
 def cancel_many(
     *,
-    tenant_id: Owner | None = UNSET,
+    tenant_id: TenantKey | Tenantless | AllTenants | None = None,
     task: AnyTask | str | None = None,
     state: State | Word | Iterable[State | Word] | None = None,
     queue: str | None = None,
@@ -94,8 +90,8 @@ def cancel_many(
     Only the runs that match at the start are changed. Each batch is a transaction of its own, unless the
     caller has one open. `progress` gets the result so far at the start and after each batch.
 
-    In a request without a tenant, `tenant_id=None` raises `InvalidTenant`, unless the user is staff. It also
-    does while django-tenants' schema or `OPTIONS["tenant"]` names a tenant and `current_tenant()` is None.
+    In a project with tenants, it raises `InvalidTenant` unless `tenant_id` is a tenant, `TENANTLESS` or
+    `ALL_TENANTS`, or `task` is bound to a tenant. `ALL_TENANTS` needs another filter beside it.
 
     With `tenant_id` as the only filter, the tenant's open batches of runs are cancelled first, so that no
     stage and no `on_failure` run follows. The runs of `on_end` tasks are spared, unless `task` names them.
@@ -107,7 +103,7 @@ def cancel_many(
 
 def retry_many(
     *,
-    tenant_id: Owner | None = UNSET,
+    tenant_id: TenantKey | Tenantless | AllTenants | None = None,
     task: AnyTask | str | None = None,
     state: State | Word | Iterable[State | Word] | None = None,
     queue: str | None = None,
@@ -138,10 +134,11 @@ def _change_matching(
     actor: str | None,
     using: str | None,
 ) -> BulkResult:
-    if filters["tenant_id"] is UNSET:
+    tenant_id = filters["tenant_id"]
+    if tenant_id is None and getattr(filters["task"], "tenant", None) is None and get_settings().has_tenants:
+        raise InvalidTenant("pass tenant_id: a tenant's id, runs.TENANTLESS or runs.ALL_TENANTS")
+    if tenant_id is ALL_TENANTS:
         filters = {**filters, "tenant_id": None}
-    elif filters["tenant_id"] is None and getattr(filters["task"], "tenant", None) is None:
-        _refuse_lost_tenant()
     chosen = selection.select(transition, **filters)
     values.callback(progress, what="progress")
     if using is None and isinstance(task := filters["task"], Task):
@@ -176,45 +173,6 @@ def _change_matching(
     with audit.acting_as_given(actor):
         databases.on_these(change_on, aliases)
     return _total(so_far.values())
-
-
-def _refuse_lost_tenant() -> None:
-    """Keep `tenant_id=current_tenant()` in a customer's view from selecting the runs of all tenants."""
-    if not get_settings().has_tenants:
-        return
-    if is_request_without_tenant():
-        raise InvalidTenant(
-            "tenant_id is None, and this request has no tenant. To act on all tenants, leave tenant_id out"
-        )
-    if _is_in_unnamed_schema() or any(map(_names_tenant_by_itself, task_backends)):
-        raise InvalidTenant(
-            "tenant_id is None, but django-tenants' schema or OPTIONS['tenant'] names a tenant, which"
-            " current_tenant() does not return. Pass that tenant. To act on all tenants, leave tenant_id out"
-        )
-
-
-def _is_in_unnamed_schema() -> bool:
-    """Return whether the connection is in a customer's schema although no tenant is current."""
-    if (connection := tenant_connection()) is None or connection.schema_name == public_schema():
-        return False
-    with suppress(Exception):  # a user whom the project's function refuses has none
-        return current_tenant() is None
-    return True
-
-
-def _names_tenant_by_itself(alias: str) -> bool:
-    """Return whether a task backend would enqueue for a tenant although none is current."""
-    nobody = (None, "", TENANTLESS, None if tenant_connection() is None else public_schema())
-    is_named = False
-    # A callable that was written for requests need not work elsewhere, and its query may fail.
-    with suppress(Exception), ExitStack() as savepoints:
-        for connection in connections.all(initialized_only=True):
-            if connection.in_atomic_block:
-                with suppress(Error):  # that transaction has failed already
-                    savepoints.enter_context(transaction.atomic(connection.alias))
-        default_tenant = getattr(task_backends[alias], "default_tenant", current_tenant)
-        is_named = current_tenant() is None and default_tenant() not in nobody
-    return is_named
 
 
 def cancel_batches(

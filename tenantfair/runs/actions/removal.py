@@ -97,6 +97,16 @@ def removal_step(
     return _Everywhere(tenant_id, using, None).advance(limit)
 
 
+def has_work(scope_key: str, alias: str) -> bool:
+    """Return whether a database has runs, finished or not, or periodic tasks of a tenant."""
+    runs = Run.objects.using(alias).filter(scope_key=scope_key)
+    periodic = PeriodicTask.objects.using(alias).filter(tenant=scope_key)
+    # Each condition has its own indexes.
+    return any(
+        rows.exists() for rows in (runs.filter(IS_FINISHED), runs.filter(in_states(UNFINISHED)), periodic)
+    )
+
+
 class _Everywhere:
     """One call's work on one tenant: on its database, and on the others that have rows of it."""
 

@@ -17,6 +17,7 @@ from django.db.models import Case, DateTimeField, F, JSONField, Q, QuerySet, Val
 from django.db.models.functions import Cast, Now
 
 from tenantfair import databases, frameworks
+from tenantfair.commit_callbacks import Unbound
 from tenantfair.core import payloads, values
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import (
@@ -78,7 +79,7 @@ def _announce_to(framework: frameworks.Framework, cancelled: QuerySet[Run]) -> N
         if afterwards is not None:
             afterwards()
 
-    transaction.on_commit(announce, using=cancelled.db)
+    transaction.on_commit(Unbound(announce), using=cancelled.db)
 
 
 def _cancel(run: Run, state: State) -> Changes:

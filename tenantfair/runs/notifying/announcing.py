@@ -12,6 +12,7 @@ from uuid import UUID
 
 from django.db import transaction
 
+from tenantfair.commit_callbacks import Unbound
 from tenantfair.models import Run
 from tenantfair.runs.notifying import hooks
 from tenantfair.signals import runs_cancelled
@@ -43,5 +44,5 @@ def cancelled(
 
     if groups:
         transaction.on_commit(
-            send_all if expired else partial(hooks.keeping_scope, groups, send_all), using=alias
+            send_all if expired else Unbound(hooks.keeping_scope, groups, send_all), using=alias
         )

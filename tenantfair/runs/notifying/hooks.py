@@ -25,6 +25,8 @@ Facts: TypeAlias = Callable[[], Mapping[str, Any]]
 
 # Whether this is a thread of `keeping_scope()` that is in no backend's context yet.
 _is_new_thread: Final = ContextVar("tenantfair_is_new_thread", default=False)
+# Whether the run's schema of django-tenants could not be entered.
+_lacks_schema: Final = ContextVar("tenantfair_lacks_schema", default=False)
 
 
 def count_error() -> None:
@@ -52,8 +54,27 @@ def reporting(
         report(error, facts, log)
 
 
+def note_failed_context() -> None:
+    """Note for the rest of this `contextvars` context that the backend's own could not be entered."""
+    if (connection := tenant_connection()) is not None:
+        connection.set_schema_to_public()
+        _lacks_schema.set(True)
+
+
+def may_call(facts: Facts = dict) -> bool:
+    """Return whether receivers and hooks may be called. If they would work in another schema, log that."""
+    if _lacks_schema.get():
+        extra = {"event": "receivers_skipped", **facts()}
+        message = "The schema of %s cannot be entered, so its receivers and hooks are not called"
+        subject = f"run {extra['run_id']}" if "run_id" in extra else "a run"
+        log_safely(logger, logging.WARNING, message, subject, extra=extra)
+    return not _lacks_schema.get()
+
+
 def send(signal: Signal, sender: object, facts: Facts = dict, /, **arguments: Any) -> None:
     """Send `signal` to all its receivers, and report each `Exception` that they raise."""
+    if not may_call(facts):
+        return
     for _, answer in signal.send_robust(sender, **arguments):
         if isinstance(answer, Exception):
             report(answer, facts)
@@ -68,16 +89,20 @@ def attempt_context(backend: object, tenant_id: str | None) -> AbstractContextMa
 def working_for(tenant_id: str | None, backend_alias: str, *, has_caller: bool = True) -> Iterator[None]:
     """Run the block with a run's tenant and in its backend's context, whose errors are only reported.
 
-    So the runs of a tenant whose schema is gone can still be cancelled. With `has_caller`, the context is not
-    entered if the caller is in it, because leaving it may reset what the caller has set up. Any other
-    caller needs `keeping_scope()` around this.
+    So the runs of a tenant whose schema is gone can still be cancelled, though `send()` then calls nobody.
+    With `has_caller`, the context is not entered if the caller is in it, because leaving it may reset what
+    the caller has set up. Any other caller needs `keeping_scope()` around this.
     """
     is_entered = has_caller and not _is_new_thread.get() and _is_callers(tenant_id, backend_alias)
     with run_tenant(tenant_id), scopes.restored(), ExitStack() as stack:
         stack.callback(_is_new_thread.reset, _is_new_thread.set(False))
+        stack.callback(_lacks_schema.reset, _lacks_schema.set(False))
         if not is_entered and backend_alias in task_backends:
-            with reporting():
+            try:
                 stack.enter_context(attempt_context(task_backends[backend_alias], tenant_id))
+            except Exception as error:
+                report(error)
+                note_failed_context()
         yield
         with reporting():
             stack.close()

@@ -1,7 +1,12 @@
--- Returns those of a tenant's tables that its schema lacks, and that the search path finds in another schema.
-SELECT relname
-FROM pg_catalog.pg_class
-WHERE relname = ANY (%(tables)s::name[])
-    AND relnamespace <> %(schema)s::oid
-    AND pg_catalog.pg_table_is_visible(oid)
-ORDER BY relname
+-- Returns those of the tables that a tenant's schema lacks, and that the present search path finds elsewhere.
+-- It returns no row if the schema is missing. The parameters are the tables, and twice the schema.
+-- to_regclass() asks the session's cache, so the number of schemas in the catalog does not matter.
+SELECT ARRAY(
+    SELECT name
+    FROM unnest(%s::text[]) AS name
+    WHERE CASE
+        WHEN to_regclass(quote_ident(name)) IS NOT NULL
+        THEN to_regclass(quote_ident(%s) || '.' || quote_ident(name)) IS NULL
+    END
+)
+WHERE to_regnamespace(quote_ident(%s)) IS NOT NULL

@@ -6,7 +6,6 @@ import logging
 import os
 import shlex
 import socket
-import sys
 from dataclasses import replace
 from typing import Final
 
@@ -14,6 +13,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
 from tenantfair import frameworks
+from tenantfair.backend import USE_SCHEMAS, schema_problem
 from tenantfair.conf import LEAVE_FIFO, doubtful_retention
 from tenantfair.core.values import listed_queues, queue_problem
 from tenantfair.db import Database, internals
@@ -77,19 +77,19 @@ def check_libraries(config: WorkerConfig) -> None:
 
 
 def check_interpreter(config: WorkerConfig) -> None:
-    """Warn of green threads, and of threads that inherit their starter's context with its tenant."""
+    """Warn of green threads."""
     if (library := socket.socket.__module__.partition(".")[0]) in ("gevent", "eventlet"):
         _warn(
             config,
             f"{library} has patched this process, which workers do not support. Task processes then fail, so"
             " a crash or a time limit can poison healthy runs. Apply the patch only in your web processes",
         )
-    if getattr(sys.flags, "thread_inherit_context", False):  # from Python 3.14 on
-        _warn(
-            config,
-            "new threads inherit their starter's context, so a pool's thread keeps the tenant of the task"
-            " that started it. Set PYTHON_THREAD_INHERIT_CONTEXT=0 for workers and web processes",
-        )
+
+
+def check_schemas() -> None:
+    """Raise `ConfigurationError` if tasks would ignore the schemas of django-tenants."""
+    if problem := schema_problem():
+        raise ConfigurationError(f"{problem}. {USE_SCHEMAS}")
 
 
 def check_frameworks(config: WorkerConfig) -> None:

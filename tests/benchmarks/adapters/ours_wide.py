@@ -74,7 +74,7 @@ def release(way, tenants):
         "unique keys": lambda: enqueue_reports(tenants, unique_key="report"),
         "serial keys": lambda: enqueue_reports(tenants, serial_key="report"),
         "Celery's group()": lambda: group(report.s(n).set(queue="slow") for n in range(tenants)).delay(),
-        "retry_many()": lambda: runs.retry_many(state="failed"),
+        "retry_many()": lambda: runs.retry_many(tenant_id=getattr(runs, "ALL_TENANTS", None), state="failed"),
         "a queue's pause": lambda: policy.resume_queue("slow"),
         "a task's pause": lambda: policy.resume_task(sleeping),
         "tenants' pauses": lambda: Partition.objects.update(paused_until=due),

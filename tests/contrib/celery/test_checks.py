@@ -46,8 +46,6 @@ def test_a_project_without_tasks_setting_has_no_message(settings):
         ({"APP": 3}, "must be a dotted path"),
         ({"TENANT": "tests.contrib.celery.project.calls"}, "must be the dotted path of a function"),
         ({"TENANT": "os.path.basename"}, "must take (name, args, kwargs)"),
-        ({"TENANT_FIRST": "yes"}, "True or False"),
-        ({"TENANT_FIRST": True}, "needs a function"),
         ({"ISOLATE_SOFT_LIMITS": "no"}, "True or False"),
         ({"TENNANT": "x"}, "TENANT"),
         ({"FIRST_PRIORITY": "redis"}, "'highest' or 'lowest'"),

@@ -173,7 +173,7 @@ def test_a_worker_announces_a_cancel_if_its_own_process_could_not(any_backend, m
         outage.setattr(revoking, "announce", lambda _: 1 / 0)
         outage.setattr("celery.app.autoretry.get_exponential_backoff_interval", lambda **_: 600)
         if in_bulk:
-            runs.cancel_many(queue="celery")
+            runs.cancel_many(tenant_id=runs.ALL_TENANTS, queue="celery")
         else:
             runs.cancel(result.id)
         a_while_later()

@@ -15,7 +15,7 @@ from tenantfair.compat import BaseTaskBackend
 from tenantfair.contrib.celery.exceptions import NotSupported
 from tenantfair.exceptions import BacklogFull, InvalidPayload, InvalidTenant
 from tenantfair.models import Run
-from tenantfair.tenants import tenant
+from tenantfair.tenants import run_tenant, tenant
 from tenantfair.testing import drain
 from tests.contrib.celery.project import app, calls, fan_out, mail, note, request
 
@@ -77,12 +77,22 @@ def test_a_bad_answer_of_the_tenant_function_is_refused(celery_project):
     assert not Run.objects.exists()
 
 
-@pytest.mark.parametrize(("parents", "childs"), [("acme", "acme"), (None, "other")])
-def test_a_tasks_own_enqueues_inherit_its_tenant_if_it_has_one(celery_project, parents, childs):
-    celery_project["TENANT"] = TENANT_OF
-    fan_out.delay() if parents is None else tenant(parents)(fan_out.delay)()
+@pytest.mark.parametrize(("function", "childs"), [(TENANT_OF, "other"), (None, "acme")])
+def test_the_function_decides_before_the_senders_tenant(celery_project, function, childs):
+    celery_project["TENANT"] = function
+    tenant("acme")(fan_out.delay)()
     drain()
     assert [call[0] for call in calls] == [childs]
+
+
+def test_only_a_block_decides_before_the_function(celery_project):
+    celery_project["TENANT"] = TENANT_OF
+    with tenant("acme"):
+        note.delay(customer="globex")
+        with run_tenant("initech"):  # as around the receivers of another tenant's run
+            note.delay(customer="globex")
+            note.delay()
+    assert [run.tenant_id for run in Run.objects.order_by("pk")] == ["acme", "globex", "initech"]
 
 
 def test_the_arguments_keep_the_types_of_the_apps_serializer():

@@ -14,11 +14,12 @@ FILES = {
         INSTALLED_APPS = SHARED_APPS = ["django_tenants", "customers", *TENANT_APPS, *INSTALLED_APPS]
         TENANT_MODEL, TENANT_DOMAIN_MODEL = "customers.Customer", "customers.Domain"
         TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenantsBackend"}}
-        TENANTFAIR |= {"THREADS_INHERIT_SCHEMA": True, "CELERY": {"APP": "jobs.app"}}
+        TENANTFAIR |= {"CELERY": {"APP": "jobs.app"}}
     """,
     "own_switch.py": """
         from settings import *
         TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}
+        TASKS["default"]["OPTIONS"] = {"tenant": "tenantfair.contrib.django_tenants.current"}
     """,
     "customers/__init__.py": "",
     "customers/models.py": """

@@ -260,31 +260,8 @@ FILES = {
             for tenant in ("acme", runs.TENANTLESS, "globex"):
                 runs.enqueue(tasks.where, tenant_id=tenant, unique_key="cancelled")
             with schema_context("acme"):
-                runs.cancel_many(unique_key="cancelled")
+                runs.cancel_many(tenant_id=runs.ALL_TENANTS, unique_key="cancelled")
                 return [heard, connection.schema_name]
-
-        def cancel_many_in_a_view():
-            from tenantfair.exceptions import InvalidTenant
-            from tenantfair.tenants import current_tenant
-
-            def left():
-                unfinished = Run.objects.filter(unique_key="bulk", status="running")
-                return sorted(unfinished.values_list("tenant_id"))
-
-            for tenant in ("acme", "globex"):
-                runs.enqueue(tasks.where, tenant_id=tenant, unique_key="bulk")
-            found = {"refused": []}
-            found["in public"] = runs.cancel_many(tenant_id=None, unique_key="bulk", dry_run=True).matched
-            with schema_context("acme"):
-                for action in (runs.cancel_many, runs.retry_many):
-                    try:
-                        action(tenant_id=current_tenant(), unique_key="bulk")
-                    except InvalidTenant:
-                        found["refused"].append(len(left()))
-                runs.cancel_many(tenant_id=connection.schema_name, unique_key="bulk")
-                found["by the guide"] = left()
-                call_command("tenantfair_cancel", "--unique-key=bulk", "--no-input")
-                return found | {"by the command": left()}
 
         def cancel_with_a_context_that_resets():
             from contextlib import contextmanager
@@ -321,15 +298,11 @@ FILES = {
             return found | {"afterwards": threaded.POOL.submit(tasks.where.call).result()}
 
         def in_plain_threads():
-            from django.test import override_settings
-
             found = []
-            for options in ({"THREADS_INHERIT_SCHEMA": True}, {}):
-                with override_settings(TENANTFAIR=settings.TENANTFAIR | options):
-                    for tenant, work in (("acme", Worker(until_idle=True).run), ("globex", drain)):
-                        made = threaded.plain.using(tenant=tenant).enqueue()
-                        work()
-                        found.append(runs.get(made.id).result[1])
+            for tenant, work in (("acme", Worker(until_idle=True).run), ("globex", drain)):
+                made = threaded.plain.using(tenant=tenant).enqueue()
+                work()
+                found.append(runs.get(made.id).result[1])
             return [found, threaded.POOL.submit(tasks.where.call).result()]
 
         def enqueue_in_acme():
@@ -435,16 +408,6 @@ def test_a_cancel_is_announced_in_each_runs_schema(project, scene):
     assert project.evaluate(scene) == [["acme", "public", "globex"], "acme"]
 
 
-@pytest.mark.parametrize("settings", ["settings", "recipe_settings"])
-def test_none_selects_no_runs_in_a_customers_schema(project, settings):
-    assert project.evaluate("cancel_many_in_a_view", settings) == {
-        "in public": 2,
-        "refused": [2, 2],
-        "by the guide": [["globex"]],
-        "by the command": [],
-    }
-
-
 def test_a_tenant_is_created_in_a_test_case(project):
     assert "Ran 1 test" in project.manage("test", "customers", "--noinput").stderr
 
@@ -479,8 +442,8 @@ def test_the_schema_follows_a_task_into_the_jobs_of_a_thread_pool(project):
     }
 
 
-def test_a_plain_thread_inherits_the_schema_on_request_and_the_thread_of_a_pool_never(project):
-    assert project.evaluate("in_plain_threads") == [["acme", "globex", "public", "public"], "public"]
+def test_a_plain_thread_inherits_the_schema_and_the_thread_of_a_pool_never(project):
+    assert project.evaluate("in_plain_threads") == [["acme", "globex"], "public"]
 
 
 def test_coroutines_that_share_one_connection_stay_in_their_schemas(project):

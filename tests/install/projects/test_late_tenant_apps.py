@@ -22,7 +22,6 @@ FILES = {
         INSTALLED_APPS = SHARED_APPS + TENANT_APPS
         TENANT_MODEL, TENANT_DOMAIN_MODEL = "customers.Customer", "customers.Domain"
         TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenantsBackend"}}
-        TENANTFAIR["DEFAULTS"] = "0.9"
     """,
     "with_sessions.py": 'from settings import *\nTENANT_APPS.append("django.contrib.sessions")',
     "with_sites.py": 'from settings import *\nTENANT_APPS.append("django.contrib.sites")',

@@ -8,17 +8,17 @@ from tests.support.docs_pages import DOCS, blocks
 pytestmark = pytest.mark.slow
 
 (CLOSING,) = (each.text for each in blocks(DOCS / "tasks/tenants.md") if "def close_account" in each.text)
-OWN, REFUSED, ALL = ["acme"], "refused", ["acme", "globex"]
+OWN, REFUSED = ["acme"], "refused"
 # For each way: its backend, the blocks around the view, how it sends a run for acme, and whose runs
-# `tenant_id=current_tenant()` selects. Where that is ALL, only the call that sends a run knows the tenant.
+# `tenant_id=current_tenant()` selects.
 WAYS = {
-    "using()": ("PLAIN", "", "with_using", ALL),
+    "using()": ("PLAIN", "", "with_using", REFUSED),
     "tenant()": ("PLAIN", "block", "enqueue", OWN),
     "a running task": ("PLAIN", "running", "enqueue", OWN),
     "the middleware": ("PLAIN", "request", "enqueue", OWN),
     "the middleware, for a user without a tenant": ("PLAIN", "stranger", "with_using", REFUSED),
     "own tenancy code": ("OWN_CODE", "account", "enqueue", REFUSED),
-    "Celery's TENANT": (None, "", "with_argument", ALL),
+    "Celery's TENANT": (None, "", "with_argument", REFUSED),
     "Celery's TENANT, with the middleware": (None, "request", "with_argument", OWN),
     "django-tenants' backend": ("SCHEMAS", "schema", "enqueue", REFUSED),
     "django-tenants' backend, with Celery": ("SCHEMAS", "schema", "delay", REFUSED),
@@ -37,7 +37,7 @@ FILES = {
         INSTALLED_APPS = SHARED_APPS = ["django_tenants", "customers", *TENANT_APPS, *INSTALLED_APPS]
         TENANT_MODEL, TENANT_DOMAIN_MODEL = "customers.Customer", "customers.Domain"
         TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenantsBackend"}}
-        TENANTFAIR["CELERY"] = {"APP": "jobs.app", "TENANT": "jobs.tenant_of", "TENANT_FIRST": True}
+        TENANTFAIR["CELERY"] = {"APP": "jobs.app", "TENANT": "jobs.tenant_of"}
         TENANTFAIR["TENANT_FROM_REQUEST"] = "jobs.account_of"
     """,
     "customers/__init__.py": "",
@@ -82,13 +82,11 @@ FILES = {
     """,
     "scenes.py": f"WAYS = {WAYS!r}\n"
     + """
-import asyncio, logging
 from contextvars import copy_context
 from functools import partial
-from logging.handlers import BufferingHandler
 from types import SimpleNamespace
 from asgiref.sync import async_to_sync, sync_to_async
-from celery import chord
+from celery import chord, group
 from django.db import transaction
 from django.http import HttpRequest, HttpResponse
 from django.test import override_settings
@@ -181,7 +179,6 @@ def in_each_way():
     return found
 
 def from_loops():
-    logging.getLogger("tenantfair").addHandler(log := BufferingHandler(1000))
     Run.objects.all().delete()
 
     async def named():
@@ -193,21 +190,24 @@ def from_loops():
                 jobs.mail.delay()
 
     async def unnamed():
-        jobs.mail.delay()
-        jobs.mail.delay()
+        mail = jobs.mail.s
+        for each in (mail(), group(mail(account="acme"), mail()), mail() | mail()):
+            try:
+                each.delay()
+            except InvalidTenant as error:
+                refused.append("sync_to_async" in str(error))
 
     def of_a_task():
         jobs.send_from_loop.using(tenant=runs.TENANTLESS).enqueue()
         drain()
 
-    found = []
+    found, refused = [], []
     for send in (async_to_sync(named), of_a_task, async_to_sync(unnamed)):
         with schema_context("acme"):
             send()
-        warned = [each.getMessage() for each in log.buffer if "sync_to_async" in each.getMessage()]
-        found.append([list(set(Run.objects.values_list("tenant_id", flat=True))), warned])
+        found.append(list(set(Run.objects.values_list("tenant_id", flat=True))))
         Run.objects.all().delete()
-    return found
+    return [*found, refused]
 
 def work_of(name):
     return [Run.objects.filter(tenant_id=name).count(), PeriodicTask.objects.filter(tenant=name).count()]
@@ -251,17 +251,16 @@ def project(tmp_path_factory):
         yield project
 
 
-def test_a_bulk_action_selects_other_customers_runs_only_if_nothing_around_it_names_a_tenant(project):
+def test_a_bulk_action_never_selects_another_customers_runs(project):
     expected = {name: ["acme", selected, selected, OWN, OWN] for name, (*_, selected) in WAYS.items()}
 
     assert project.evaluate("in_each_way") == expected
 
 
-def test_a_process_warns_once_if_an_event_loop_sends_a_task_for_public_without_naming_a_tenant(project):
-    named, of_a_task, (tenants, (warning,)) = project.evaluate("from_loops")
+def test_an_event_loop_sends_no_task_for_public_unless_it_names_a_tenant(project):
+    named, of_a_task, unnamed, refused = project.evaluate("from_loops")
 
-    assert (named, None in of_a_task[0], of_a_task[1], tenants) == ([["acme"], []], True, [], [None])
-    assert "for the public schema" in warning
+    assert (named, None in of_a_task, unnamed, refused) == (["acme"], True, [], [True] * 3)
 
 
 def test_the_manuals_recipes_leave_no_work_to_the_next_customer_of_that_name(project):

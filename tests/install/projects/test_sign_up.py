@@ -20,9 +20,7 @@ FILES = {
         TENANT_MODEL, TENANT_DOMAIN_MODEL = "customers.Customer", "customers.Domain"
         TENANT_LIMIT_SET_CALLS = True
         TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenantsBackend"}}
-        TENANTFAIR["DEFAULTS"] = "0.9"
     """,
-    "released.py": 'from settings import *\nTENANTFAIR["DEFAULTS"] = "0.8"',
     "customers/__init__.py": "",
     "customers/models.py": """
         from django_tenants.models import DomainMixin, TenantMixin
@@ -55,10 +53,6 @@ FILES = {
 
         @task
         def idle(): ...
-
-        @task
-        def create_own_schema():
-            connection.tenant.create_schema(verbosity=0)
     """,
     "scenes.py": """
         from datetime import timedelta
@@ -66,7 +60,6 @@ FILES = {
         from django.core.management import call_command
         from django.db import connection
         from django.db.models.functions import Now
-        from django.test import override_settings
         from django.test.utils import CaptureQueriesContext
         from django_tenants.utils import schema_context
         import jobs
@@ -141,12 +134,11 @@ FILES = {
             migrate("initech", "files", "zero")
             migrate("initech", "auth", "0005")
             counts = []
-            for must_wait in (False, False, True, True):
-                with override_settings(TENANTFAIR={"DEFAULTS": "0.9", "WAIT_FOR_SCHEMA": must_wait}):
-                    jobs.idle.using(tenant="initech").enqueue()
-                    with CaptureQueriesContext(connection) as queries:
-                        assert work() == ["Completed"]
-                counts.append(len(queries))
+            for tenant in (runs.TENANTLESS, runs.TENANTLESS, "initech", "initech"):
+                jobs.idle.using(tenant=tenant).enqueue()
+                with CaptureQueriesContext(connection) as queries:
+                    assert work() == ["Completed"]
+                counts.append(sum(not each["sql"].startswith("SET search_path") for each in queries))
             connection.cursor().execute("DROP SCHEMA initech CASCADE; CREATE SCHEMA initech")
             jobs.idle.using(tenant="initech").enqueue()
             recreated = work()
@@ -159,11 +151,6 @@ FILES = {
             runs_cancelled.connect(lambda **_: User.objects.create(username="cy"), weak=False)
             runs.cancel(jobs.idle.using(tenant="wayne").enqueue().id)
             return [users("public"), users("wayne")]
-
-        def own_schema():
-            row_only("umbrella")
-            jobs.create_own_schema.using(tenant="umbrella").enqueue()
-            return work()
     """,
 }
 
@@ -199,15 +186,11 @@ def test_the_manuals_sign_up_creates_the_first_user_in_the_new_schema(project):
     assert seen == [["Completed"], [], ["eve@example.com"], ["hooli.example.com"]]
 
 
-def test_pending_migrations_hold_up_no_tenant_and_a_ready_schema_costs_no_query(project):
+def test_pending_migrations_hold_up_no_tenant_and_each_attempt_costs_one_query(project):
     (first, second), after_recreation = project.evaluate("of_an_existing_tenant")
 
-    assert (first > 0, second, after_recreation) == (True, 0, ["Abandoned"])
+    assert (first, second, after_recreation) == (1, 1, ["Abandoned"])
 
 
-def test_without_the_setting_a_task_can_create_its_own_schema(project):
-    assert project.evaluate("own_schema", settings="released") == ["Completed"]
-
-
-def test_the_receivers_of_a_cancel_get_the_schema_although_a_task_would_wait(project):
-    assert project.evaluate("cancel_beside_a_missing_table") == [[], ["cy"]]
+def test_no_receiver_of_a_cancel_is_called_while_a_task_would_wait(project):
+    assert project.evaluate("cancel_beside_a_missing_table") == [[], []]

@@ -233,10 +233,10 @@ def test_a_loop_that_goes_on_after_an_operators_retry_is_found_again():
     add_runs("acme", retry_limit=100)
     attempt(fails, 6)
     attempt(snoozes, 1)
-    assert runs.retry_many(state="retrying").matched == 0
+    assert runs.retry_many(tenant_id=runs.ALL_TENANTS, state="retrying").matched == 0
     attempt(fails, 4)
 
-    runs.retry_many(state="retrying")
+    runs.retry_many(tenant_id=runs.ALL_TENANTS, state="retrying")
     assert not found()
 
     attempt(fails, 4)

@@ -1,8 +1,9 @@
 """Cancelling and retrying all runs that match: the filters, the batches, and other sessions beside them."""
 
 import re
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import datetime, timedelta
+from functools import partial
 
 import pytest
 from django.db import connection, transaction
@@ -15,6 +16,7 @@ from tenantfair.exceptions import InvalidOption, InvalidRun, InvalidTenant, RunN
 from tenantfair.models import AuditEntry, Run
 from tenantfair.runs import BulkResult
 from tenantfair.runs.actions import bulk
+from tenantfair.tenants import tenant
 from tests.support.db.rows import assert_exact, enqueue, result, sessions
 from tests.support.db.threads import in_django_thread
 from tests.support.factories import LONG_AGO, STATES, claim, lease_of, policy_in_force, run_in, snapshot
@@ -68,7 +70,7 @@ def test_it_writes_what_the_operation_on_one_run_writes(many, one, changed):
 @pytest.mark.parametrize("state", bulk.CANCEL.states)
 def test_a_state_selects_its_runs_alone(state):
     by_state = {each: run_in(each) for each in STATES if each != "cancelled"}
-    runs.cancel_many(state=state)
+    runs.cancel_many(tenant_id=runs.ALL_TENANTS, state=state)
     assert cancelled() == {by_state[state]}
 
 
@@ -96,15 +98,37 @@ def test_a_run_must_match_every_filter(filters, wanted):
         "mail": run_in("waiting", queue_name="mail"),
         "old": run_in("scheduled", enqueued_at=LONG_AGO),
     }
-    runs.cancel_many(**filters)
+    runs.cancel_many(**{"tenant_id": runs.ALL_TENANTS, **filters})
     assert cancelled() == {named[name] for name in wanted}
+
+
+@pytest.mark.parametrize(("many", "state"), [(runs.cancel_many, "queued"), (runs.retry_many, "failed")])
+@pytest.mark.parametrize("named", [{}, {"tenant_id": None}, {"task": add.using(tenant=None)}])
+@pytest.mark.parametrize("around", [nullcontext, partial(tenant, "acme")])
+def test_without_a_tenant_nothing_is_selected_whoever_calls(many, state, named, around):
+    for tenant_id in ("acme", "globex", None):
+        run_in(state, tenant_id=tenant_id, task_path=add.module_path)
+
+    with around():
+        with pytest.raises(InvalidTenant, match="ALL_TENANTS"):
+            many(**{"task": add, **named})
+
+        assert many(task=add.using(tenant="globex")).changed == 1
+        assert many(task=add, tenant_id=runs.ALL_TENANTS).changed == 2
+
+
+def test_a_project_without_tenants_names_none(settings):
+    run_in("queued", tenant_id=None)
+    settings.TENANTFAIR = settings.TENANTFAIR | {"TENANT_MODE": "single"}
+
+    assert runs.cancel_many(state="queued").changed == 1
 
 
 @pytest.mark.parametrize(
     ("many", "arguments", "error", "said"),
     [
         (runs.cancel_many, {}, InvalidRun, "give a filter"),
-        (runs.retry_many, {"tenant_id": None, "dry_run": True}, InvalidRun, "give a filter"),
+        (runs.retry_many, {"dry_run": True}, InvalidRun, "give a filter"),
         (runs.cancel_many, {"tenant_id": ""}, InvalidTenant, "not empty"),
         (runs.cancel_many, {"state": "busy"}, InvalidRun, "not a state; choose from running, due"),
         (runs.cancel_many, {"state": ["queued", "failed"]}, InvalidRun, "cannot cancel a failed run"),
@@ -122,7 +146,7 @@ def test_a_run_must_match_every_filter(filters, wanted):
 def test_a_bad_filter_or_none_is_refused(many, arguments, error, said):
     run_in("queued")
     with pytest.raises(error, match=said):
-        many(**arguments)
+        many(**{"tenant_id": runs.ALL_TENANTS, **arguments})
     assert not cancelled()
     assert not entries()
 
@@ -134,9 +158,9 @@ def test_a_failed_run_whose_key_is_taken_is_skipped_and_a_dry_run_predicts_it():
     others = [run_in("poisoned", unique_key="own"), run_in("failed", unique_key="taken", tenant_id="b")]
     expected = BulkResult(matched=8, changed=3, key_taken=5)
 
-    assert runs.retry_many(task=add, dry_run=True) == expected
+    assert runs.retry_many(tenant_id=runs.ALL_TENANTS, task=add, dry_run=True) == expected
     assert not entries()
-    assert runs.retry_many(task=add) == expected
+    assert runs.retry_many(tenant_id=runs.ALL_TENANTS, task=add) == expected
 
     assert {runs.get(run.run_id).state for run in (oldest, *others)} == {"queued"}
 
@@ -156,7 +180,11 @@ def test_a_run_that_stops_matching_is_left_alone():
     some(4)
     leases = []
 
-    done = runs.cancel_many(state="queued", progress=lambda _: leases or leases.extend(claim(1).leases))
+    done = runs.cancel_many(
+        tenant_id=runs.ALL_TENANTS,
+        state="queued",
+        progress=lambda _: leases or leases.extend(claim(1).leases),
+    )
 
     assert done == BulkResult(matched=4, changed=3)
     assert runs.get(leases[0].run_id).state == "claimed"
@@ -279,7 +307,9 @@ def test_a_tenant_whose_count_is_locked_holds_back_no_other(other):
     other.execute("BEGIN")
     other.execute("SELECT FROM tenantfair_schedule WHERE scope_key = 'held' FOR UPDATE")
 
-    assert runs.cancel_many(task=add) == BulkResult(matched=3, changed=2, locked=1)
+    assert runs.cancel_many(tenant_id=runs.ALL_TENANTS, task=add) == BulkResult(
+        matched=3, changed=2, locked=1
+    )
 
     assert cancelled() == set(free)
     assert {entry.scope_key: entry.after["changed"] for entry in entries()} == {None: 2, "acme": 2}

@@ -482,7 +482,7 @@ def test_an_on_failure_run_that_the_project_refuses_is_named_and_can_be_retried(
 @pytest.mark.parametrize(
     "end_all",
     [
-        pytest.param(lambda: runs.cancel_many(task=echo), id="cancel_many"),
+        pytest.param(lambda: runs.cancel_many(tenant_id=runs.ALL_TENANTS, task=echo), id="cancel_many"),
         pytest.param(lambda: sum(expiring.expire_in_batches(Database("default"))), id="expiry"),
     ],
 )

@@ -94,7 +94,10 @@ PLACES = {
     "failed": (signals.task_finished, lambda: enqueue(broken, retry_limit=0)),
     "poisoned": (signals.task_finished, lambda: poison(enqueue())),
     "cancelled": (runs_cancelled, lambda: runs.cancel(enqueue())),
-    "cancelled in bulk": (runs_cancelled, lambda: (enqueue(), runs.cancel_many(task=echo))),
+    "cancelled in bulk": (
+        runs_cancelled,
+        lambda: (enqueue(), runs.cancel_many(tenant_id=runs.ALL_TENANTS, task=echo)),
+    ),
     "expired": (runs_cancelled, lambda: enqueue(expires=LONG_AGO)),
     "expired at the claim": (runs_cancelled, expire_at_the_claim),
     "back-off": (None, lambda: enqueue(broken, retry_limit=1)),
@@ -131,7 +134,7 @@ def test_a_cancel_is_announced_for_each_tenant_and_does_not_enter_the_callers_co
         runs.enqueue(echo, tenant_id=owner)
     with tenant("globex"):
         runs.cancel_many(tenant_id="globex")
-        runs.cancel_many(task=echo)
+        runs.cancel_many(tenant_id=runs.ALL_TENANTS, task=echo)
     assert SEEN == [("globex", None), ("acme", "acme"), (None, None)]
 
 

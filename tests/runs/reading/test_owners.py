@@ -1,6 +1,7 @@
 """With `tenant_id`, a function treats another tenant's run or batch as unknown."""
 
 import inspect
+from contextlib import nullcontext
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -8,6 +9,7 @@ from asgiref.sync import async_to_sync
 from tenantfair import runs
 from tenantfair.exceptions import BatchNotFound, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.models import Batch, Run
+from tenantfair.tenants import tenant
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db
@@ -61,6 +63,24 @@ def test_only_its_owner_adds_runs_to_a_batch_or_learns_that_it_is_closed():
                 add(other)
         assert stored() == before
         runs.cancel_batch(batch_id)
+
+
+@pytest.mark.parametrize("owner", ["globex", runs.TENANTLESS])
+@pytest.mark.parametrize("is_by_option", [False, True])
+def test_the_current_tenant_adds_runs_to_anothers_batch_only_by_naming_it(settings, owner, is_by_option):
+    new = [runs.NewRun(task=echo, args=[1])]
+    own, other = (runs.enqueue_batch(new, tenant_id=each) for each in ("acme", owner))
+    runs.enqueue_many(new, batch_id=other)
+    if is_by_option:
+        settings.TASKS = {"default": settings.TASKS["default"] | {"OPTIONS": {"tenant": lambda: "acme"}}}
+
+    with nullcontext() if is_by_option else tenant("acme"):
+        with pytest.raises(BatchNotFound):
+            runs.enqueue_many(new, batch_id=other)
+        runs.enqueue_many(new, batch_id=own)
+        runs.enqueue_many(new, batch_id=other, tenant_id=owner)
+
+    assert [Run.objects.filter(batch_id=each).count() for each in (own, other)] == [2, 3]
 
 
 def test_a_tenant_without_a_batch_is_refused_instead_of_ignored():

@@ -308,10 +308,10 @@ def test_a_bulk_cancel_spares_it_unless_it_names_the_task(capsys):
     runs.cancel(enqueue())
     follow_ups.create_all(DATABASE)
     for filters in ({"tenant_id": "acme"}, {"queue": "default"}, {"state": "due"}, {"task": process}):
-        assert runs.cancel_many(**filters).matched == 0
+        assert runs.cancel_many(**{"tenant_id": runs.ALL_TENANTS, **filters}).matched == 0
     call_command("tenantfair_cancel", "--tenant=acme", "--dry-run")
     assert "Spared 1 run of on_end tasks" in capsys.readouterr().err
-    assert runs.cancel_many(task=mark).changed == 1
+    assert runs.cancel_many(tenant_id=runs.ALL_TENANTS, task=mark).changed == 1
 
 
 @pytest.mark.parametrize(("query", "state"), [("", "queued"), (f"&task={mark.module_path}", "cancelled")])

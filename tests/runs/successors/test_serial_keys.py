@@ -302,7 +302,9 @@ def test_a_run_that_is_taken_over_keeps_its_key():
     assert started() == []
 
 
-@pytest.mark.parametrize("retry", [runs.retry, lambda _: runs.retry_many(serial_key="k")])
+@pytest.mark.parametrize(
+    "retry", [runs.retry, lambda _: runs.retry_many(tenant_id=runs.ALL_TENANTS, serial_key="k")]
+)
 def test_the_next_run_follows_a_failure_and_a_retry_waits_behind_it(retry):
     first, second, _ = enqueue(), enqueue(), enqueue()
     runs.finish([runs.Failed(*claim(), ERROR)])
@@ -410,9 +412,9 @@ def cancel_chosen_in_the_admin():
 @pytest.mark.parametrize(
     "cancel",
     [
-        lambda: runs.cancel_many(serial_key="k"),
+        lambda: runs.cancel_many(tenant_id=runs.ALL_TENANTS, serial_key="k"),
         lambda: runs.cancel_many(tenant_id="acme"),
-        lambda: runs.cancel_many(task=echo),
+        lambda: runs.cancel_many(tenant_id=runs.ALL_TENANTS, task=echo),
         lambda: call_command("tenantfair_cancel", "--serial-key=k", "--noinput"),
         lambda: runs.remove_tenant("acme"),
         cancel_in_the_admins_pages,

@@ -104,13 +104,3 @@ def test_a_worker_with_green_sockets_warns_and_works(monkeypatch, caplog, module
 
     assert re.findall(r"WARNING .* (\w+) has patched this process", caplog.text) == named
     assert runs.get(run_id).state == "completed"
-
-
-@pytest.mark.parametrize("inherits", [0, 1])
-def test_threads_that_inherit_their_context_get_a_warning(monkeypatch, caplog, inherits):
-    flags = SimpleNamespace(thread_inherit_context=inherits)
-    monkeypatch.setattr(preflight, "sys", SimpleNamespace(flags=flags))
-
-    run_until_idle()
-
-    assert caplog.text.count("PYTHON_THREAD_INHERIT_CONTEXT=0") == inherits

@@ -11,19 +11,11 @@ MUTANTS = (
     ),
     Mutant(
         "bulk-lost-tenant",
-        "While a backend names a customer, `tenant_id=None` does not select the runs of all tenants.",
+        "With tenants, a bulk action must name one, or all of them.",
         PythonFunction(
-            "tenantfair.runs.actions.bulk._names_tenant_by_itself", "current_tenant() is None", "False"
+            "tenantfair.runs.actions.bulk._change_matching", "get_settings().has_tenants", "False"
         ),
-        "runs/actions/test_lost_tenants.py::test_none_is_refused_while_a_backend_names_a_customer",
-    ),
-    Mutant(
-        "bulk-lost-schema",
-        "In a customer's schema, `tenant_id=None` does not select the runs of all tenants.",
-        PythonFunction(
-            "tenantfair.runs.actions.bulk._is_in_unnamed_schema", "current_tenant() is None", "False"
-        ),
-        "runs/actions/test_lost_tenants.py::test_none_is_refused_in_a_customers_schema_whatever_the_backend",
+        "runs/actions/test_bulk.py::test_without_a_tenant_nothing_is_selected_whoever_calls",
     ),
     Mutant(
         "bulk-recheck",

@@ -71,7 +71,7 @@ def cancel(soak, tenant):
 
 
 def is_settled(soak):
-    if soak.count_unfinished() or runs.retry_many(task=process).matched:
+    if soak.count_unfinished() or runs.retry_many(tenant_id=runs.ALL_TENANTS, task=process).matched:
         return False
     is_recorded = any(Database(alias).raw("SELECT 1 FROM tenantfair_absorbed") for alias in ALIASES)
     return not (is_recorded or soak.count_unfinished())

@@ -108,10 +108,6 @@ class Framework:
         """Return whether the run with these stored values needs a process of its own."""
         return False
 
-    def state_when_put_off(self, state: Any, attempt: int) -> Any:
-        """Return a new state for a run that is put off for lack of a connection, or None to keep `state`."""
-        return None
-
     def on_failure(self, context: AnyTaskContext, error: BaseException) -> None:
         """Handle the final failure of a run. Its task may have been killed, and know nothing of it."""
 

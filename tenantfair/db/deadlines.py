@@ -9,6 +9,7 @@ The statement is not cancelled: a commit whose wait for a synchronous standby is
 
 from __future__ import annotations
 
+import math
 import os
 import socket
 import threading
@@ -16,12 +17,41 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, Self
+from weakref import WeakKeyDictionary
 
 import psycopg
 
 STALL_SECONDS: Final = 1.0
 _TICK_SECONDS: Final = 0.25
 _IDLE_TICKS: Final = 8
+# PgBouncer's default `query_wait_timeout`.
+_PATIENT_SECONDS: Final = 120.0
+
+
+class Patience:
+    """Spares, for a while, the connections that replace silent ones behind a pooler.
+
+    A pooler whose sessions are all in use accepts a client, and is then silent. It keeps an abandoned client
+    in its line, so replacing one again and again would fill it, and lock the web processes out.
+    """
+
+    def __init__(self) -> None:
+        self.is_needed = True
+        self._abandoned_at = -math.inf
+        self._spared_until: WeakKeyDictionary[Any, float] = WeakKeyDictionary()
+
+    def note(self, session: Any) -> None:
+        """Note a connection when it is first seen. One from before the silence is not spared."""
+        if session is not None and session not in self._spared_until:
+            is_replacement = (now := time.monotonic()) < self._abandoned_at + _PATIENT_SECONDS
+            self._spared_until[session] = now + _PATIENT_SECONDS if is_replacement else -math.inf
+
+    def gives_up(self, session: Any) -> bool:
+        """Return whether a silent connection is to be abandoned now."""
+        if self.is_needed and time.monotonic() < self._spared_until[session]:
+            return False
+        self._abandoned_at = time.monotonic()
+        return True
 
 
 class Deadline:
@@ -39,12 +69,16 @@ class Deadline:
         *,
         on_stall: Callable[[], None] = lambda: None,
         on_expiry: Callable[[], None] = lambda: None,
+        patience: Patience | None = None,
     ) -> None:
         self._session = session
         self._seconds = seconds
         self._on_stall = on_stall
         self._on_expiry = on_expiry
+        self._patience = patience
         self._current = session()
+        if patience:
+            patience.note(self._current)
         # The first tick comes at any moment after the start, so it does not count.
         self._waited = self._waited_on_current = -_TICK_SECONDS
         self.stalled = False
@@ -66,10 +100,13 @@ class Deadline:
         self._waited_on_current += _TICK_SECONDS
         if (session := self._session()) is not self._current:
             self._current, self._waited_on_current = session, 0.0
+            if self._patience:
+                self._patience.note(session)
         if not self.stalled and self._waited >= STALL_SECONDS:
             self.stalled = True
             self._on_stall()
-        if session is not None and self._waited_on_current >= self._seconds:
+        is_overdue = session is not None and self._waited_on_current >= self._seconds
+        if is_overdue and (self._patience is None or self._patience.gives_up(session)):
             self._waited_on_current = 0.0
             self.expired = True
             self._on_expiry()

@@ -8,6 +8,7 @@ interpreter's `_shutdown`, `_register_atexit` and `_run_exitfuncs`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from contextvars import Context
 from functools import partial
 from io import StringIO
@@ -125,17 +126,15 @@ def discard_pool(connection: Any, wait_seconds: float = 0) -> None:
         pool.close(timeout=wait_seconds)
 
 
-def existing_pool(connection: Any) -> Any:
-    """Return the pool of `connection`'s alias, or None if none is known. Reading `pool` would create one."""
-    return getattr(connection, "_connection_pools", {}).get(connection.alias)
-
-
-def limit_pool_wait(connection: Any, seconds: float) -> bool:
-    """Let this one connection object wait only `seconds` for its pool. Return False if that is impossible."""
-    if not isinstance(getattr(connection, "_connection_pools", None), dict):
-        return False
-    connection._connection_pools = {connection.alias: _PoolWithTimeout(connection.pool, seconds)}
-    return True
+@contextmanager
+def limited_pool_wait(connection: Any, seconds: float) -> Iterator[bool]:
+    """Let this one connection object wait only `seconds` for its pool. Yield False if that is impossible."""
+    if is_possible := isinstance(getattr(connection, "_connection_pools", None), dict):
+        connection._connection_pools = {connection.alias: _PoolWithTimeout(connection.pool, seconds)}
+    try:
+        yield is_possible
+    finally:
+        vars(connection).pop("_connection_pools", None)
 
 
 class _PoolWithTimeout:

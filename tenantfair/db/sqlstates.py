@@ -43,16 +43,12 @@ _REFUSALS: Final = (
     "too many connections for",
     # PgBouncer
     "no more connections allowed",
-    # Supavisor, the pooler of Supabase
+    "client connections exceeded",
+    # Supavisor, the pooler of Supabase: since March 2026, and before
+    "(EMAXCONN",
     "Max client connections reached",
     "MaxClientsInSessionMode",
 )
-# Stands for a connection that a task has opened in another thread, or without an alias.
-UNKNOWN_ALIAS: Final = ""
-
-
-class Refusal(psycopg.errors.TooManyConnections):
-    """Stands for an error that `is_refusal()`. Its arguments are the aliases that have refused."""
 
 
 def sqlstate(error: BaseException) -> str | None:
@@ -93,20 +89,10 @@ def is_refusal(error: BaseException) -> bool:
     return any(map(_is_refusal, driver_errors(error)))
 
 
-def refusal_of(error: BaseException) -> Refusal:
-    """Return which aliases have refused this thread, after an `error` that `is_refusal()`."""
-    if isinstance(error, Refusal):
-        return error
-    used = django.db.connections.all(initialized_only=True)
-    refused = [each.alias for each in used if each.connection is None and each.errors_occurred]
-    return Refusal(*refused or [UNKNOWN_ALIAS])
-
-
 def _is_refusal(error: psycopg.Error) -> bool:
     if error.sqlstate is not None:
         return error.sqlstate == TOO_MANY_CONNECTIONS
-    # A pool keeps the server's answer to itself. Its package is optional, so the class goes by its name.
-    return type(error).__name__ == "PoolTimeout" or any(text in str(error) for text in _REFUSALS)
+    return any(text in str(error) for text in _REFUSALS)
 
 
 def is_denied(error: BaseException) -> bool:

@@ -47,11 +47,10 @@ class LeaseMonitor:
     """What the worker knows about a lease while its task runs.
 
     `lost` is set once the worker has lost the lease, and `draining` once it has been asked to stop.
-    `excuses(error)` tells whether the task raised `error` because the database was away or full.
+    `excuses(error)` tells whether the task raised `error` because the database was away.
     `control` lets the worker stop the task, and `meter` has its progress. Without `expects_other_code`, no
     other version of the task will come, so arguments that do not fit fail the run at once.
-    `backoff(failures)` is the wait before a retry, for tasks without a `retry_backoff`. `scarce_aliases()`
-    have lately refused the task a connection.
+    `backoff(failures)` is the wait before a retry, for tasks without a `retry_backoff`.
     """
 
     excuses: Callable[[BaseException], bool] = field(default=lambda error: False, repr=False)
@@ -61,7 +60,6 @@ class LeaseMonitor:
     meter: Meter = field(default_factory=Meter, repr=False)
     expects_other_code: bool = True
     backoff: Callable[[int], timedelta] = field(default=retry_backoff, repr=False)
-    scarce_aliases: Callable[[], tuple[str, ...]] = field(default=tuple, repr=False)
 
 
 class AttemptEnded(BaseException):
@@ -95,9 +93,10 @@ class Attempt:
     def is_excused(self, error: BaseException) -> bool:
         """Return whether an outage explains `error`. The monitor is asked once, because it counts excuses."""
         if self._verdict is None or self._verdict[0] is not error:
-            sign = sqlstates.refusal_of(error) if sqlstates.is_refusal(error) else error
             is_cut_off = self.monitor.control.is_cut_off and not isinstance(error, TaskTimeout)
-            self._verdict = error, is_cut_off or self.monitor.excuses(sign)
+            # A full server is no outage, and the task has waited for it already.
+            is_excused = is_cut_off or (not sqlstates.is_refusal(error) and self.monitor.excuses(error))
+            self._verdict = error, is_excused
         return self._verdict[1]
 
     def release_errors(self) -> None:

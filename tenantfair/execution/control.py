@@ -36,12 +36,14 @@ class CallControl:
         "_is_awaited",
         "_is_coroutine",
         "_is_interrupted",
+        "_left",
         "_lock",
+        "_waits",
         "_was_warned",
         "asked_at",
         "deadline",
         "delay",
-        "has_had_turn",
+        "has_waited",
         "is_abandoned",
         "is_asked",
         "is_cut_off",
@@ -66,8 +68,8 @@ class CallControl:
         self.soft_error: type[Exception] = TaskTimeout
         # On a shared event loop: returns for how long others have held that loop up.
         self.delay: Callable[[], float] | None = None
-        # On a shared event loop: whether it has had a turn with the connections.
-        self.has_had_turn = False
+        # Whether the log has said that it waits for a connection.
+        self.has_waited = False
         # Its shared event loop is given up, because another task blocks it.
         self.is_stranded = False
         # The identifier of the task's thread, while the call lasts. On a shared event loop it may have none.
@@ -85,6 +87,8 @@ class CallControl:
         # By how much the deadline lies after the time limit, and whether the task knows that this has passed.
         self._grace, self.was_told = 0.0, False
         self._lock = threading.Lock()
+        # How many threads are in `untimed()`, and what was left of both limits when the first came.
+        self._waits, self._left = 0, (math.inf, math.inf)
         self._is_awaited = self._is_coroutine = self._is_interrupted = self._was_warned = False
         self._cancel: Callable[[], object] | None = None
         # The task's coroutine and the thread of its event loop, while it is awaited.
@@ -233,16 +237,25 @@ class CallControl:
 
     @contextmanager
     def untimed(self) -> Iterator[None]:
-        """Keep the time of the block from counting towards the limit, while the task waits for others."""
-        if self.deadline == math.inf or not self.is_calling or self.is_overdue:
+        """Keep the time of the block from counting towards the limits, while the task waits for others."""
+        has_limit = self._waits or min(self.deadline, self.soft_deadline) < math.inf
+        if not has_limit or not self.is_calling or self.is_overdue:
             yield
             return
-        left = self.deadline - self.now()
+        with self._lock:
+            self._waits += 1
+            if self._waits == 1:
+                self._left = self.deadline - self.now(), self.soft_deadline - self.now()
+                self.soft_deadline = math.inf
+                self._set_deadline(math.inf)
         try:
-            self._set_deadline(math.inf)
             yield
         finally:
-            self._set_deadline(self.now() + left)
+            with self._lock:
+                self._waits -= 1
+                if not self._waits:
+                    self.soft_deadline = self.now() + self._left[1]
+                    self._set_deadline(self.now() + self._left[0])
 
     def _set_deadline(self, deadline: float) -> None:
         self.deadline = deadline

@@ -29,7 +29,6 @@ from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.exceptions import SchemaNotReady, TaskTimeout
-from tenantfair.execution import refusals
 from tenantfair.execution.context import (
     Attempt,
     AttemptEnded,
@@ -42,10 +41,9 @@ from tenantfair.execution.leftovers import keeping_schema, processes
 from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
 from tenantfair.execution.results import change, from_lease, task_errors
 from tenantfair.execution.sessions import task as sessions
-from tenantfair.execution.sessions import turns
 from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.execution.tracing import traced
-from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Snoozed, Yielded
+from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Released, Retry, Yielded
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.notifying import hooks
 from tenantfair.runs.notifying.log_facts import about, end_facts, end_line
@@ -85,7 +83,6 @@ def execute(
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, because a second attempt would end the same.
     - The lease is known to be lost before it begins: `Released`, without a call.
-    - Other tasks keep the connections from it, or the server is full: `Snoozed`.
     - It ends through its context: `Snoozed`, `Waiting` or `Yielded`. Otherwise `Completed`.
 
     Coroutines run on an event loop of their own, with synchronous parts back in this thread. Each attempt
@@ -201,21 +198,9 @@ class Steps:
             self.context.run(self._attempt.release_errors)
         raise AssertionError("an attempt has only one call")
 
-    def _remembered(self, outcome: Outcome) -> Outcome:
-        """Let another framework store what it knows of a run that is put off, whose starts are forgotten."""
-        lease = outcome.lease
-        if (
-            isinstance(outcome, Snoozed)
-            and outcome.is_imposed
-            and (owner := frameworks.owner(lease.task_path))
-        ):
-            state = self.context.run(owner.state_when_put_off, lease.state, lease.attempt)
-            return outcome if state is None else replace(outcome, state=state)
-        return outcome
-
     def _outcome(self, end: BaseException) -> Outcome:
         if isinstance(end, StopIteration) and isinstance(end.value, Outcome):
-            return self._attempt.monitor.meter.ending(self._remembered(end.value))
+            return self._attempt.monitor.meter.ending(end.value)
         # The last resort: no run may crash its worker.
         lease = self._attempt.lease
         report_failure(
@@ -312,11 +297,9 @@ class _Execution:
         except TypeError as error:
             is_well_formed = isinstance(self.result.args, list) and isinstance(self.result.kwargs, dict)
             return self._misfit(error) if is_well_formed else self._fail(error)
-        put_off = sessions.running.admit(self.attempt.lease) or refusals.connect_first(self.attempt)
         if self.attempt.monitor.lost.is_set():
             return Released(self.attempt.lease, started=False)
-        if put_off is not None:
-            return put_off
+        sessions.running.begin_turns()
         self._send(signals.task_started)
         transactions = OpenTransactions()
         result = yield Call(self.task, self.backend, positional, named, self.attempt.monitor.control)
@@ -405,8 +388,6 @@ class _Execution:
 
     def _retry(self, error: BaseException) -> Outcome:
         """Count one failure, which may be the run's last; call it while `error` is being handled."""
-        if (seconds := refusals.back_off(self.attempt, error)) is not None:
-            return turns.put_off(self.attempt.lease, seconds)
         if self.attempt.is_excused(error):
             return Released(self.attempt.lease, started=False, interrupted=True)
         if not options_of(self.task).allows_retry(error):

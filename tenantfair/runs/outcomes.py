@@ -120,8 +120,6 @@ class Snoozed:
     route: Route | None = None
     # Whether it is due at once if a signal is pending beyond those consumed, as after `Waiting`.
     unless_signalled: bool = False
-    # Whether the worker has decided on it. The next attempt then still learns that a wait has timed out.
-    is_imposed: bool = field(default=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)

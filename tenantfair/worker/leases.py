@@ -134,11 +134,7 @@ class HeldLeases:
             self._watchdog.table.write_state(held.row, ABSENT, pid)
 
     def _monitor(self, lease: Lease) -> LeaseMonitor:
-        return LeaseMonitor(
-            draining=self.draining,
-            excuses=partial(self._excuses, lease, time.monotonic()),
-            scarce_aliases=partial(self._availability.shortages.aliases, lease),
-        )
+        return LeaseMonitor(draining=self.draining, excuses=partial(self._excuses, lease, time.monotonic()))
 
     def _excuses(self, lease: Lease, began: float, error: BaseException) -> bool:
         held = self._held.get(lease.claim_token)

@@ -1,5 +1,7 @@
 """An exchange that takes too long breaks its connection, and no other."""
 
+from unittest.mock import Mock
+
 import psycopg
 import pytest
 
@@ -42,3 +44,17 @@ def test_time_spent_connecting_does_not_count_against_the_new_connection():
         deadline._tick()
 
         assert (deadline.stalled, deadline.expired) == (True, False)
+
+
+def test_behind_a_pooler_only_the_replacement_of_a_silent_connection_is_spared():
+    patience = deadlines.Patience()
+    first, second, replacement = (Mock() for _ in range(3))
+    patience.note(first)
+    patience.note(second)
+
+    assert patience.gives_up(first)
+    patience.note(replacement)
+
+    assert [patience.gives_up(each) for each in (second, replacement)] == [True, False]
+    patience.is_needed = False
+    assert patience.gives_up(replacement)

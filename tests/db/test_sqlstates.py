@@ -52,8 +52,13 @@ def test_a_session_that_has_ended_is_one():
     [
         ("Max client connections reached", True),
         ("MaxClientsInSessionMode: max clients reached", True),
+        ("(EMAXCONN) max client connections reached, limit: 200", True),
+        ("(EMAXCONNSESSION) max clients reached in session mode", True),
+        ("no more connections allowed (max_client_conn)", True),
+        ("client connections exceeded (max_db_client_connections)", True),
+        ("client connections exceeded (max_user_client_connections)", True),
         ("Tenant or user not found", False),
     ],
 )
-def test_a_full_pooler_of_supabase_is_a_refusal(text, is_refusal):
+def test_a_full_pooler_is_a_refusal(text, is_refusal):
     assert sqlstates.is_refusal(psycopg.OperationalError(f"connection failed: FATAL:  {text}")) is is_refusal

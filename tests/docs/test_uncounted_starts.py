@@ -6,11 +6,9 @@ from django.db.models.functions import Now
 
 from tenantfair import claim, policy, runs, task
 from tenantfair.exceptions import DoNotRetry, TaskTimeout
-from tenantfair.execution.sessions import turns
 from tenantfair.models import Run
 from tests.contrib.celery.conftest import celery_project  # noqa: F401
 from tests.contrib.celery.stored import app, stored_project  # noqa: F401
-from tests.support.db.refusals import connect_as, refused_role  # noqa: F401
 from tests.support.docs_pages import DOCS, table
 from tests.support.worker_parts import ExecutorRig
 
@@ -54,14 +52,9 @@ def rig():
 
 
 @pytest.fixture
-def causes(rig, refused_role, monkeypatch):  # noqa: F811
+def causes(rig, monkeypatch):
     def held():
         return next(iter(rig.context.leases.unconcluded()))
-
-    def find_no_turn():
-        monkeypatch.setattr(turns, "_PATIENCE_SECONDS", 0.01)
-        monkeypatch.setattr(turns, "_LONG_PATIENCE_SECONDS", 0.01)
-        turns.Turns(0).take(0, turns.Turn(held().lease, held().monitor.control), "default")
 
     def be_cut_off():
         held().monitor.control.cut_off()
@@ -71,8 +64,6 @@ def causes(rig, refused_role, monkeypatch):  # noqa: F811
         raise TaskTimeout("another task has kept the GIL")
 
     return {
-        "the server refused it a connection": lambda: connect_as(refused_role),
-        "other tasks kept all connections of a small pool": find_no_turn,
         "the database was down": lambda: connection.cursor().execute(
             "SELECT pg_terminate_backend(pg_backend_pid())"
         ),

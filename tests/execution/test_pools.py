@@ -18,9 +18,9 @@ from tenantfair.compat import task
 from tenantfair.db import internals
 from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.sessions import pools, turns
+from tenantfair.execution.sessions import pools, turns, waiting
 from tenantfair.models import Run
-from tenantfair.runs import Released
+from tenantfair.runs import Retry
 from tenantfair.worker import Worker
 from tests.execution.leftovers.rig import Attempts, wait
 from tests.execution.steps import one_slot
@@ -52,17 +52,18 @@ class SlowConnection(psycopg.Connection):
 
 
 @pytest.fixture
-def pooled(monkeypatch):
+def pooled(monkeypatch, settings):
     """Return a function that gives the tasks' connections to an alias a pool, and returns its options."""
+    settings.TENANTFAIR = settings.TENANTFAIR | {"SHARE": "starts"}  # one tenant's tasks fill all threads
     policy_in_force()
     default, aliases = connections.settings["default"], []
     monkeypatch.setattr(type(connections["default"]), "_connection_pools", {})
     # Django's test case refuses connections to aliases that it does not know.
     monkeypatch.setattr(type(connections["default"]), "ensure_connection", _ensure_connection)
 
-    def configure(pool, alias="default", **settings):
+    def configure(pool, alias="default", **changes):
         options = default["OPTIONS"] | {"pool": pool}
-        monkeypatch.setitem(connections.settings, alias, default | {"OPTIONS": options} | settings)
+        monkeypatch.setitem(connections.settings, alias, default | {"OPTIONS": options} | changes)
         aliases.append(alias)
         return options
 
@@ -211,46 +212,45 @@ def use(alias: str) -> None:
     connections[alias].ensure_connection()
 
 
-def test_runs_that_wait_for_a_hanging_tasks_turn_free_their_threads_and_lose_nothing(pooled, monkeypatch):
-    monkeypatch.setattr(turns, "_PATIENCE_SECONDS", 0.05)
+def test_a_run_that_waits_for_a_hanging_tasks_turn_is_logged_once_and_starts_once(
+    pooled, monkeypatch, caplog
+):
+    monkeypatch.setattr(turns, "_QUIET_SECONDS", 0)
     for each in (HAS_TURN, MAY_END, STARTS):
         each.clear()
     pooled({"min_size": 1}, "other")
     run_in("queued", tenant_id="hangs", task_path=hang_with_other.module_path, args=[], retry_limit=0)
-    waiting = Run.objects.filter(tenant_id="waits")
+
+    def logged():
+        return [each for each in caplog.records if getattr(each, "event", "") == "connection_awaited"]
 
     with running(Worker(concurrency=2, listen=False, interval=0.05)):
         wait(HAS_TURN)
         run_in("queued", tenant_id="waits", task_path=use.module_path, args=["other"], retry_limit=0)
-        until(lambda: len(waiting.get().worker_ids) > 2, "the run is put off again and again")
-        run_in("queued", tenant_id="quiet", task_path=use.module_path, args=["default"], retry_limit=0)
-        until(lambda: Run.objects.get(tenant_id="quiet").status == "completed", "the free thread serves")
-        assert STARTS == ["other", "default"]
+        until(logged, "it waits")
         MAY_END.set()
         wait_for_the_runs()
 
-    assert {outcome[:2] for outcome in outcomes()} == {("completed", 0)}
-    assert STARTS == ["other", "default", "other"]
+    assert (outcomes(), STARTS, len(logged())) == ({("completed", 0, 1)}, ["other"], 1)
 
 
 def connect_until(event):
     return lambda: connections["other"].ensure_connection() or wait(event)
 
 
-def test_with_manual_recovery_a_run_that_gives_up_its_wait_is_left_to_the_operator(
-    pooled, monkeypatch, settings
-):
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "LEASE_RECOVERY": "manual"}
-    monkeypatch.setattr(turns, "_LONG_PATIENCE_SECONDS", 0)
+def test_a_task_that_waits_in_vain_for_a_turn_gets_the_error_of_a_full_server(pooled, monkeypatch):
+    monkeypatch.setattr(waiting, "PATIENCE_SECONDS", 0)
     pooled({"min_size": 1}, "other")
     over = threading.Event()
 
     with pools.fitted_to(2), closing(Attempts()) as attempts:
         attempts.start(connect_until(over))
         until(lambda: pools._turns.held, "it has the turn")
-        held = attempts.start(connect_until(over), tenant_id="globex")
+        attempts.start(connect_until(over), tenant_id="globex")
 
-        assert attempts.outcome() == Released(held.lease, started=False, interrupted=True)
+        outcome = attempts.outcome()
+        assert isinstance(outcome, Retry)
+        assert outcome.error["exception_class_path"] == "django.db.utils.OperationalError"
         over.set()
 
 
@@ -286,6 +286,20 @@ def test_the_time_limit_goes_on_after_the_wait_with_the_time_that_was_left(monke
         control.call(work_wait_work, 10)
 
     assert deadlines == [10, math.inf, 110, 0]
+
+
+def test_the_time_limit_rests_until_the_last_of_two_waits_ends():
+    control = CallControl()
+
+    def wait_in_two_threads():
+        first, second = control.untimed(), control.untimed()
+        first.__enter__()
+        with second:
+            first.__exit__(None, None, None)
+            assert control.deadline == math.inf
+        assert control.deadline < math.inf
+
+    control.call(wait_in_two_threads, 3600)
 
 
 def test_a_stated_size_that_suffices_changes_nothing(pooled, caplog):

@@ -8,7 +8,6 @@ from django.utils import timezone
 from tenantfair import runs, task
 from tenantfair.exceptions import InvalidRun
 from tenantfair.execution import AttemptEnded
-from tenantfair.execution.sessions.turns import put_off
 from tenantfair.models import Run
 from tenantfair.testing import drain, make_context
 from tests.support.admin_pages import person, run_url
@@ -79,7 +78,6 @@ def test_a_late_signal_wins_until_the_claim():
     [
         (lambda held: runs.Retry(held, ERROR, NOW), "timed out"),
         (lambda held: runs.Crashed(held, ERROR), "timed out"),
-        (lambda held: put_off(held, 0), "timed out"),
         (runs.Yielded, "timed out"),
         (lambda held: runs.Snoozed(held, delay=NOW), None),
     ],

@@ -17,9 +17,10 @@ from tenantfair import runs
 from tenantfair.compat import signals
 from tenantfair.core import errors
 from tenantfair.core.task_options import TaskOptions
-from tenantfair.execution import AttemptEnded, execute
+from tenantfair.execution import execute
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.sessions.turns import Turn, Turns
+from tenantfair.execution.sessions import waiting
+from tenantfair.execution.sessions.turns import Turns
 from tenantfair.models import Run
 from tenantfair.runs.attempts import isolating
 from tenantfair.worker import Worker
@@ -179,11 +180,8 @@ def run_started(monkeypatch: pytest.MonkeyPatch) -> None:
     run_until_idle(worker_id=WORKER)
 
 
-def run_put_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    turns = Turns(0)
-    monkeypatch.setattr(turns, "_wait", lambda *_: False)
-    with pytest.raises(AttemptEnded):
-        turns.take(1, Turn(claimed_lease(tenant_id=TENANT), CallControl()), "default")
+def connection_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
+    waiting.log_once(claimed_lease(tenant_id=TENANT), CallControl(), "default", "the server is full")
 
 
 def loop_blocked(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -219,7 +217,7 @@ OCCASIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
         mark_failed,
         run_crashed,
         isolation_unavailable,
-        run_put_off,
+        connection_awaited,
         loop_blocked,
     )
 }

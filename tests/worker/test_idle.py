@@ -108,7 +108,7 @@ def hanging(service):
         may_end.wait(LONGEST_WAIT_SECONDS)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(shared, "_patience", LONGEST_WAIT_SECONDS)
+        patch.setattr(shared, "_seconds", LONGEST_WAIT_SECONDS)
         patch.setattr(shared_connection, "_TURN_SECONDS", 0.05)
         patch.setattr(service, "_step", step)
         try:

@@ -28,7 +28,7 @@ from tenantfair.contrib.celery.publishing import run_priority
 from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.core import errors, payloads
 from tenantfair.exceptions import StaleClaim, TaskTimeout
-from tenantfair.execution import RunContext, UnknownTask, refusals
+from tenantfair.execution import RunContext, UnknownTask
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.leftovers import processes
 from tenantfair.execution.resolve import MOST_MISFITS, require_allowed_module
@@ -39,8 +39,6 @@ logger = logging.getLogger("celery.app.trace")
 
 # A broker would deliver it again at once, for as long as the task rejects it.
 _REQUEUE_DELAY: Final = timedelta(seconds=1)
-# The key in the state of a run that was put off after its task had been entered.
-_WAS_PUT_OFF: Final = "was_put_off"
 
 
 def celery_task(name: str) -> Task:
@@ -127,13 +125,7 @@ def receive_in_worker(args: Any, state: Any, attempt: int) -> None:
 
 
 def _is_redelivered(state: Any, attempt: int) -> bool:
-    return attempt > 1 or any(map((state or {}).get, ("is_requeued", _WAS_PUT_OFF)))
-
-
-def state_when_put_off(state: Any, attempt: int) -> dict[str, Any] | None:
-    """Return the state with a mark, if this attempt or an earlier one may have entered the task."""
-    has_entered = (running := current.attempt.get()) is not None and running.has_entered
-    return {**(state or {}), _WAS_PUT_OFF: True} if has_entered or attempt > 1 else None
+    return attempt > 1 or bool((state or {}).get("is_requeued"))
 
 
 def _starts_in_time(attempt: current.Attempt) -> bool:
@@ -164,7 +156,7 @@ def _guard_connections(task: Task) -> None:
             return function(*args, **kwargs)
         transactions, has_failed = OpenTransactions(), False
         try:
-            attempt.is_in_function = attempt.has_entered = True
+            attempt.is_in_function = True
             return function(*args, **kwargs)
         except BaseException as error:
             has_failed = not isinstance(error, TaskPredicate)
@@ -189,7 +181,6 @@ def report_failure(context: RunContext, error: BaseException) -> None:
             _fail(attempt, error)
     finally:
         state = {**(context.state or {}), "failures": context.running.lease.failures + 1}
-        state.pop(_WAS_PUT_OFF, None)  # as after a crash, an operator's retry starts afresh
         with suppress(StaleClaim), payloads.lifted_size_limit():
             context.checkpoint(state if attempt.result is None else state | {"result": attempt.result})
 
@@ -223,8 +214,6 @@ def _last_failed_at(records: Any) -> str | None:
 
 def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
     if attempt.next_message is not None:
-        if isinstance(traced.error, Retry):
-            _go_on_if_refused(attempt, attempt.next_message, traced.error)
         _go_on(attempt, attempt.next_message, traced.error)
     if traced.state == states.REJECTED and getattr(traced.error, "requeue", False):
         _go_on(attempt, attempt.message, traced.error, delay=_REQUEUE_DELAY)
@@ -240,14 +229,6 @@ def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
     return attempt.result if attempt.result and attempt.result["status"] in states.READY_STATES else None
 
 
-def _go_on_if_refused(attempt: current.Attempt, message: Message, retry: Retry) -> None:
-    """Let a `retry()` after a refused connection, as by `autoretry_for`, take place without being counted."""
-    cause = retry.exc if isinstance(retry.exc, BaseException) else retry
-    if (seconds := refusals.back_off(attempt.context.running, cause)) is not None:
-        delay = max(_time_until(message), timedelta(seconds=seconds))
-        _go_on(attempt, message.with_headers(retries=attempt.message.retries), None, delay, is_put_off=True)
-
-
 def _time_until(message: Message) -> timedelta:
     now = datetime.now(UTC)
     return max((message.time("eta") or now) - now, timedelta(0))
@@ -260,12 +241,7 @@ def _await_last_step(attempt: current.Attempt, state: Any) -> NoReturn:
 
 
 def _go_on(
-    attempt: current.Attempt,
-    message: Message,
-    error: BaseException | None,
-    delay: timedelta | None = None,
-    *,
-    is_put_off: bool = False,
+    attempt: current.Attempt, message: Message, error: BaseException | None, delay: timedelta | None = None
 ) -> NoReturn:
     """End the attempt, and let the run continue with `message` when that is due."""
     running = attempt.context.running
@@ -275,8 +251,6 @@ def _go_on(
     state = {"message": message.stored(), "failures": lease.failures, "result": attempt.result}
     if message is attempt.message:
         state["is_requeued"] = True
-    if is_put_off:
-        state[_WAS_PUT_OFF] = True
     route = Route(message.queue, run_priority(message))
     cause = (error.exc or error.__context__) if isinstance(error, Retry) else None
     # A retry without an exception polls, as Celery's own tasks do. That is no failure.

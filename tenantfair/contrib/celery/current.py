@@ -32,8 +32,6 @@ class Attempt:
     following: frozenset[str] = frozenset()
     # Whether the task's function is running. It may call others, or itself, directly.
     is_in_function: bool = False
-    # Whether that function has been called.
-    has_entered: bool = False
     # Whether Celery has handled a failure: stored it, and called the hooks and the error callbacks.
     is_failure_handled: bool = False
     # What the result backend has last been given for this task. The outcome stores it.

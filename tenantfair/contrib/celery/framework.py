@@ -141,10 +141,6 @@ class CeleryFramework(Framework):
             return bool(soft != app.conf.task_soft_time_limit) and options.isolates_soft_limits() is not False
         return False
 
-    def state_when_put_off(self, state: Any, attempt: int) -> Any:
-        """Keep for `redelivered` that the task's function has been called."""
-        return attempts.state_when_put_off(state, attempt)
-
     def on_failure(self, context: AnyTaskContext, error: BaseException) -> None:
         """Store the failure and call the hooks and error callbacks, unless the tracer has."""
         attempts.report_failure(cast("RunContext", context), error)

@@ -6,7 +6,7 @@ session that lives on is reset. The next task's connection object takes it over 
 
     task, sharing   the sessions of one thread during one attempt
     store           the only store of idle sessions, besides Django's pool
-    reserved        a session that waits for its task's first query, after a refusal
+    waiting         the line of tasks that a full server has refused
     reuse           whether a session may serve the next task, and its reset
     wrapper         the only code that replaces methods of Django's connection
     pools, turns    how many tasks may be connected, and which is next

@@ -47,9 +47,13 @@ def _open_session(connection: Any, connect: Callable[..., Any], params: dict[str
     """Return a session of the pool if one is free, and otherwise a new one."""
     # A request that gives up stays in the pool's line for a while, and counts towards `max_waiting`.
     is_worth_asking = connection.pool and not connection.pool.get_stats().get("requests_waiting")
-    if is_worth_asking and internals.limit_pool_wait(connection, _POOL_SECONDS):
-        with suppress(psycopg.OperationalError):
-            return connect(params)
+    if is_worth_asking:
+        with (
+            suppress(psycopg.OperationalError),
+            internals.limited_pool_wait(connection, _POOL_SECONDS) as is_set,
+        ):
+            if is_set:
+                return connect(params)
     # A copy, because all threads share the settings.
     options = {name: value for name, value in connection.settings_dict["OPTIONS"].items() if name != "pool"}
     connection.settings_dict = connection.settings_dict | {"OPTIONS": options}

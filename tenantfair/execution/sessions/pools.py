@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
@@ -19,11 +20,11 @@ import psycopg
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from tenantfair.claim.records import Lease
 from tenantfair.conf import get_settings
-from tenantfair.db import internals
+from tenantfair.db import internals, sqlstates
+from tenantfair.execution.control import CallControl, TaskInterrupted
+from tenantfair.execution.sessions.store import IDLE_SECONDS
 from tenantfair.execution.sessions.turns import Turns
-from tenantfair.runs import Outcome
 
 # The size of a psycopg pool for which none is given.
 _DEFAULT_SIZE: Final = 4
@@ -31,6 +32,10 @@ _DEFAULT_SIZE: Final = 4
 _CLOSING_SECONDS: Final = 0.2
 # How many connections the coroutines on a shared loop may have if no setting says so.
 _LOOP_CONNECTIONS: Final = 20
+# A task waits for its pool in steps of this length, between which it can be stopped.
+_STEP_SECONDS: Final = 0.25
+# After a failure, a pool doubles its pauses for this long. Then the next request makes it begin anew.
+_RECONNECT_SECONDS: Final = 3.0
 
 
 def pooled_aliases() -> list[str]:
@@ -76,7 +81,7 @@ def turns_for_loop(aliases: Iterable[str]) -> Turns:
     settings, sizes = get_settings(), stated_sizes()
     stated = [sizes[alias] for alias in (DEFAULT_DB_ALIAS, *aliases) if alias in sizes]
     size = min(filter(None, [settings.event_loop_connections, *stated]), default=_LOOP_CONNECTIONS)
-    return Turns(size, keeps_room=settings.has_tenants, times_own_waits=not stated)
+    return Turns(size, keeps_room=settings.has_tenants)
 
 
 def open_on_demand() -> None:
@@ -85,27 +90,47 @@ def open_on_demand() -> None:
         options = connections.settings[alias]["OPTIONS"]
         internals.discard_pool(connections[alias], _CLOSING_SECONDS)
         size = _stated_size(stated := options["pool"]) or _DEFAULT_SIZE
-        options["pool"] = {**(stated if isinstance(stated, Mapping) else {}), "min_size": 0, "max_size": size}
+        # An idle process gives its session up, because the task of another may be waiting for that place.
+        sizes = {"min_size": 0, "max_size": size, "max_idle": IDLE_SECONDS}
+        options["pool"] = _fitted(stated, 1, 1) | sizes
 
 
-def get_patiently(pool: Any, connect: Callable[[], Any]) -> Any:
-    """Return `connect()`, which takes a session from `pool`.
+def get_patiently(
+    connection: Any, connect: Callable[..., Any], params: dict[str, Any], control: CallControl
+) -> Any:
+    """Return `connect(params)`, which takes a session from the pool. Raise the server's refusal at once.
 
     A pool grows by one session at a time, so the last of many tasks can wait longer than the pool's timeout
     although the server answers. The timeout still ends a wait during which the pool got no further.
     """
+    pool, was_asked = connection.pool, control.is_asked
+    begun, moved_at = _sessions_begun(pool), time.monotonic()
     while True:
-        before = _sessions_begun(pool)
         try:
-            return connect()
-        except psycopg.OperationalError:
-            if pool.closed or _sessions_begun(pool) <= before:
+            with internals.limited_pool_wait(connection, _STEP_SECONDS):
+                return connect(params)
+        except psycopg.OperationalError as error:
+            if pool.closed:
                 raise
+            if control.is_asked and not was_asked:
+                raise TaskInterrupted from None
+            if (now_begun := _sessions_begun(pool)) > begun:
+                begun, moved_at = now_begun, time.monotonic()
+            # A pool that has failed may be pausing, although the server has room again.
+            may_pause = pool.get_stats().get("connections_errors") and _has_room(params)
+            if time.monotonic() - moved_at >= pool.timeout + (_RECONNECT_SECONDS if may_pause else 0):
+                raise type(error)(f"couldn't get a connection after {pool.timeout:.2f} sec") from None
 
 
-def admit(lease: Lease) -> Outcome | None:
-    """Return an outcome for a run that has been put off, and would still find no room in the small pools."""
-    return _turns.admit(lease) if _fitter.small else None
+def _has_room(params: dict[str, Any]) -> bool:
+    """Return whether the server can be reached, or raise its refusal. A pool keeps that answer to itself."""
+    try:
+        psycopg.connect(**params).close()
+    except psycopg.OperationalError as error:
+        if sqlstates.is_refusal(error):
+            raise
+        return False
+    return True
 
 
 def small_pool_turns(alias: str) -> Turns | None:
@@ -182,6 +207,7 @@ def _fitted(stated: Any, threads: int, share: float) -> dict[str, Any]:
     """Return the "pool" option for `threads` tasks."""
     # All threads may wait at once while the pool grows.
     fitted = {**(stated if isinstance(stated, Mapping) else {}), "max_waiting": 0}
+    fitted.setdefault("reconnect_timeout", _RECONNECT_SECONDS)
     if _stated_size(stated) is None:
         # One to spare, for the project's own threads.
         fitted["max_size"] = max(threads + 1, _DEFAULT_SIZE)

@@ -79,12 +79,6 @@ def target_of(connection: Any) -> str:
     return repr([connection.alias, *(connection.settings_dict[key] for key in keys)])
 
 
-def address_of(settings: dict[str, Any]) -> str:
-    """Return what decides the database and the role of an alias, including libpq's environment variables."""
-    options = {name: value for name, value in settings.get("OPTIONS", {}).items() if name != "pool"}
-    return repr([*map(settings.get, ("NAME", "USER", "HOST", "PORT")), options, libpq_variables()])
-
-
 def libpq_variables() -> list[tuple[str, str | None]]:
     """Return the environment variables with which a task can give new sessions another database or role."""
     return sorted((name, os.environ.get(name)) for name in os.environ if name.startswith("PG"))
@@ -107,7 +101,7 @@ def reset_for_next_task(connection: Any, origin: Origin, targets: dict[str, Targ
     if internals.has_handlers(session):
         return False
     if not origin.is_lasting:
-        if targets is None or has_own_way_to_connect(type(connection)):
+        if targets is None or _has_own_way_to_connect(type(connection)):
             return False
         known = targets.setdefault(origin.target, known)
     try:
@@ -139,17 +133,21 @@ def prepare_for_pool(connection: Any) -> None:
 
 def resume(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
     """Prepare a session for use after its reset. Return False if it does not answer."""
-    return answers(session, statement("restore_session").encode(), time_zone.encode() if time_zone else None)
-
-
-def answers(session: psycopg.Connection[Any], command: bytes = b"", *values: bytes | None) -> bool:
-    """Return whether the session runs a command in time. The empty one changes nothing."""
+    zone = time_zone.encode() if time_zone else None
     try:
         with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
-            _send(session, command, *values)
+            _send(session, statement("restore_session").encode(), zone)
     except psycopg.Error:
         return False
     return not deadline.expired
+
+
+def finds_server_full(session: psycopg.Connection[Any]) -> bool:
+    """Return whether the server would refuse another session like this one. No answer counts as no."""
+    with suppress(psycopg.Error), Deadline(lambda: session, _ANSWER_SECONDS):
+        limits = session.execute(statement("connection_limits"), {"workers": None}, prepare=False)
+        return any(used >= allowed for _, allowed, used, _ in limits)
+    return False
 
 
 def _reset(connection: Any, origin: Origin) -> bool:
@@ -171,7 +169,7 @@ def _reset(connection: Any, origin: Origin) -> bool:
     return True
 
 
-def has_own_way_to_connect(backend: Any) -> bool:
+def _has_own_way_to_connect(backend: Any) -> bool:
     """Return whether the backend may choose a tenant's database, or set up what the reset removes."""
     methods = (backend.get_connection_params, backend.get_new_connection)
     return not all(getattr(method, "__module__", "").startswith("django.") for method in methods)

@@ -7,19 +7,11 @@ its sessions back between two jobs unless a later query may rely on them. That q
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import ClassVar, Final
 
-import psycopg
-
-from tenantfair.claim.records import Lease
 from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.execution.sessions.turns import Turn
-
-# The server counts as full for this long after a session could not be reserved.
-_FULL_SECONDS: Final = 2.0
 
 
 class SharingSessions(TaskSessions):
@@ -29,9 +21,7 @@ class SharingSessions(TaskSessions):
     submit: Callable[[Callable[[], None]], object] | None = None
     # Whether the task has ended, and only the steps after its call are left.
     is_ending = False
-    has_reserved = False
     _recalled_by: object = None
-    _full_until: ClassVar[float] = 0.0
 
     def open(self) -> None:
         """Also watch whether later queries may rely on the sessions."""
@@ -39,21 +29,8 @@ class SharingSessions(TaskSessions):
         for wrapper in self._wrappers:
             wrapper.watch()
 
-    def reserve(self, alias: str, *, is_trial: bool) -> None:
-        """Also note whether the server is full."""
-        try:
-            super().reserve(alias, is_trial=is_trial)
-        except psycopg.Error:
-            SharingSessions._full_until = time.monotonic() + _FULL_SECONDS
-            raise
-        self.has_reserved = True
-
-    def _new_turn(self, lease: Lease) -> Turn:
-        return Turn(lease, self._control, self._recall, self.is_ending or self._control.is_asked)
-
-    def _take_turn(self, lease: Lease, alias: str) -> None:
-        super()._take_turn(lease, alias)
-        self._control.has_had_turn = True
+    def _new_turn(self) -> Turn:
+        return Turn(self._lease, self._control, self._recall, self.is_ending or self._control.is_asked)
 
     def _recall(self) -> None:
         if (submit := self.submit) is not None and self._recalled_by is not submit:
@@ -63,10 +40,7 @@ class SharingSessions(TaskSessions):
 
     def _give_back(self) -> None:
         self._recalled_by = None
-        if self.has_reserved and time.monotonic() < self._full_until:
-            return  # it would get no other, and would have to repeat its work
         if threading.get_ident() == self._thread and not any(each.is_needed for each in self._wrappers):
-            self.release_reserved()
             for wrapper in self._wrappers:
                 self._take_back(wrapper.connection)
             self.opened = [each for each in self.opened if each.connection is not None]

@@ -2,6 +2,7 @@
 
 The threads of a process share them, and the newest is used first. A session under `CONN_MAX_AGE` waits until
 it has that age. One that Django would have closed waits only for as long as tasks follow one another.
+On a full server, where the tasks of other processes may be waiting for its place, it is closed.
 While a task has changed libpq's environment variables, no session is kept or taken.
 """
 
@@ -15,14 +16,15 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import psycopg
-from django.db import connections
 
-from tenantfair.execution.sessions import reuse
+from tenantfair.execution.sessions import reuse, waiting
 from tenantfair.execution.sessions.reuse import Origin, Target
 
 # Below the five seconds for which DROP DATABASE and CREATE DATABASE ... TEMPLATE wait for other sessions.
 IDLE_SECONDS: Final = 3.0
 _CHECK_SECONDS: Final = 0.5
+# For how long a server that had room is taken to have it.
+_ROOM_SECONDS: Final = 5.0
 # Each costs every task a connection object.
 _MOST_ALIASES: Final = 8
 
@@ -45,10 +47,6 @@ class IdleSessions:
     """Safe to use from any thread. Without `keeps_unasked`, it keeps only what `CONN_MAX_AGE` asks for."""
 
     def __init__(self, *, keeps_unasked: bool = False) -> None:
-        # Those from before any task could change them.
-        self.addresses = {
-            alias: reuse.address_of(each) for alias, each in connections.settings.copy().items()
-        }
         self._variables = reuse.libpq_variables()
         self._targets: dict[str, Target] | None = {} if keeps_unasked else None
         # Whoever removes an entry owns its session. Tasks take no lock for that: they may be interrupted.
@@ -56,6 +54,7 @@ class IdleSessions:
         self._lasting_aliases: set[str] = set()
         self._recent_aliases: tuple[str, ...] = ()
         self._discarded_at = 0.0
+        self._has_room_until: dict[str, float] = {}
         self._lock = threading.Lock()
         self._is_watched = False
 
@@ -75,8 +74,10 @@ class IdleSessions:
         # The cancellation of a stopped task's query may still be on its way.
         if not reuse.reset_for_next_task(connection, origin, self._targets) or is_stopped():
             return
+        if self._is_check_due(origin) and self._is_in_the_way(session, origin):
+            return
         with self._lock:
-            if origin.opened_at > self._discarded_at and (origin.close_at is None or self._watch()):
+            if origin.opened_at > self._discarded_at and self._watch():
                 connection.connection = None
                 self._idle[_Idle(session, origin)] = True
                 if origin.is_lasting:
@@ -123,6 +124,27 @@ class IdleSessions:
             self._discarded_at = time.monotonic()
             self._close(lambda _: True)
 
+    def _is_check_due(self, origin: Origin) -> bool:
+        return time.monotonic() >= self._has_room_until.get(origin.target, 0.0)
+
+    def _is_in_the_way(self, session: psycopg.Connection[Any], origin: Origin) -> bool:
+        """Ask the session whether its server is full."""
+        if is_full := reuse.finds_server_full(session):
+            waiting.note_full(origin.target)
+        else:
+            self._has_room_until[origin.target] = time.monotonic() + _ROOM_SECONDS
+        return is_full
+
+    def _free_places(self) -> None:
+        for idle in reversed(self._idle.copy()):
+            # While tasks follow one another, their ends do the check.
+            is_unused = time.monotonic() >= idle.since + IDLE_SECONDS
+            if is_unused and self._is_check_due(idle.origin) and self._remove(idle):
+                if self._is_in_the_way(idle.session, idle.origin):
+                    idle.session.close()
+                else:
+                    self._idle[idle] = True
+
     def _remove(self, idle: _Idle) -> bool:
         # If a task has forked this process, the session is its parent's.
         return idle.origin.pid == os.getpid() and self._idle.pop(idle, False)
@@ -147,6 +169,7 @@ class IdleSessions:
             time.sleep(_CHECK_SECONDS)
             with self._lock:
                 self._close(_Idle.has_expired)
+                self._free_places()
                 if not self._idle:
                     self._recent_aliases, self._is_watched = (), False
                     return

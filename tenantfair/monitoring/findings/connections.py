@@ -53,15 +53,17 @@ def shortage(workers: Sequence[WorkerSize], using: str) -> Problem | None:
     is_direct = limits[0]["pid"] == database.connection.connection.info.backend_pid
     lowest = min(limit["allowed"] for limit in limits)
     needed = sum(_connections_of(worker, lowest) for worker in workers) if is_direct else 0
-    worst = max(limits, key=lambda limit: max(needed, limit["used"]) / max(limit["allowed"], 1))
+    full = [limit for limit in limits if limit["used"] >= limit["allowed"]]
+    worst = max(full or limits, key=lambda limit: max(needed, limit["used"]) / max(limit["allowed"], 1))
     used, allowed = worst["used"], worst["allowed"]
     if 100 * max(needed, used) <= _MOST_PERCENT * allowed:
         return None
-    demand = (
-        f"Workers and their tasks can use {needed} connections"
-        if needed > used
-        else f"Connections in use: {used}"
-    )
+    if used >= allowed:
+        demand = f"The server is full, so tasks wait for a connection. In use: {used}"
+    elif needed > used:
+        demand = f"Workers and their tasks can use {needed} connections"
+    else:
+        demand = f"Connections in use: {used}"
     message = (
         f"{demand}, and {worst['name']} allows {allowed} for all clients."
         " Raise the limit, run fewer workers or threads, or use a pooler."

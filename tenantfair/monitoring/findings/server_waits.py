@@ -1,4 +1,4 @@
-"""Restates the findings that a lock or a synchronous standby explains, so that they blame nothing else."""
+"""Restates the findings that a lock, a standby or a full server explains, so that they blame nothing else."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def explained(found: list[Problem], figures: Figures) -> list[Problem]:
     # A long run alone holds nobody up.
     if figures.among is not None or all(each.kind == "slow_run" for each in held_up):
         return found
-    waits, causes = server_waits.read_server_waits(Database(figures.using)), {}
+    waits, causes = server_waits.read_server_waits(Database(figures.using), figures.capacity), {}
     for each in held_up if waits else ():
         queue, cause = (each.wait.queue, each.wait.cause) if each.wait else (None, None)
         if wait := server_waits.in_the_way(waits, figures.capacity, queue, cause):

@@ -378,7 +378,7 @@ def _converted(outcome: Outcome) -> Write:
             due_at = None if until is None else values.moment(until, what="until")
             kind = "waiting" if outcome.unless_signalled else "snoozed"
             row = _row(lease, kind, state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
-            return _routed(row._replace(is_wait=None if outcome.is_imposed else False), outcome.route)
+            return _routed(row._replace(is_wait=False), outcome.route)
         case Waiting(until=until, delay=delay, consumed=consumed):
             due_at = None if until is None else values.moment(until, what="until")
             row = _row(lease, "waiting", state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)

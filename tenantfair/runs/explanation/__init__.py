@@ -252,6 +252,8 @@ def _sentences(why: Explanation) -> Iterator[str]:
     if why.is_read_only:
         yield _("The database is read-only.")
     elif why.waits_for:
+        if why.reason == "running":
+            yield from _reason(why)
         yield server_waits.sentence(why.waits_for, why.waiting_sessions or 0)
     elif why.locked_by is not None:
         yield _("An open transaction locks the tenant.")

@@ -274,13 +274,13 @@ def _with_obstacle(why: Explanation, capacity: Capacity, database: Database) -> 
 
 
 def _with_server_wait(why: Explanation, capacity: Capacity, database: Database) -> Explanation:
-    """Add the lock or the standby that holds up the workers or the runs in front."""
-    if why.reason in {*NOT_DUE, "paused", "rate_limited"} or why.is_read_only:
+    """Add the lock, the standby or the full server that holds up the workers or their runs."""
+    if why.reason in {*NOT_DUE, "paused", "rate_limited"} - {"running"} or why.is_read_only:
         return why
     cause: str = why.reason
     if cause == "behind_own_runs":
         cause = capacity.cause(why.queue, why.tenant_id or TENANTLESS_SCOPE)
-    waits = server_waits.read_server_waits(database)
+    waits = server_waits.read_server_waits(database, capacity)
     if not (wait := server_waits.in_the_way(waits, capacity, why.queue, cause)):
         return why
     return replace(

@@ -1,9 +1,14 @@
 -- The limits on the connections of the named workers, each with the sessions that count towards it now.
 -- The role is that of the workers' sessions, because the caller may be a monitoring role with a limit of its own.
+-- With NULL for the workers, it is that of this session.
 -- It reads only those columns of pg_stat_activity that every role may see.
 
 WITH session AS MATERIALIZED (
-    SELECT datid, usesysid, datname = current_database() AND application_name = ANY(%(workers)s::name[]) AS is_worker
+    SELECT
+        datid,
+        usesysid,
+        datname = current_database()
+            AND coalesce(application_name = ANY(%(workers)s::name[]), pid = pg_backend_pid()) AS is_worker
     FROM pg_stat_activity
     WHERE datid IS NOT NULL AND usesysid IS NOT NULL
 ),

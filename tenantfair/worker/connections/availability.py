@@ -29,15 +29,12 @@ from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.sql import statement
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections.own import WorkerConnections
-from tenantfair.worker.connections.shortages import Shortages
 from tenantfair.worker.waiting import Wakeup
 
 DISPATCHER: Final = "dispatcher"
 HEARTBEAT: Final = "heartbeat"
 # A task can cause the outage itself, by filling the disk or crashing the server. It must not run for ever.
 _MOST_EXCUSES: Final = 10
-# It can also take all connections itself. With the delays between them, these last about twenty minutes.
-_MOST_REFUSALS: Final = 30
 _RUNS_REMEMBERED: Final = 10_000
 
 
@@ -64,8 +61,6 @@ class Availability:
         # The last answer before the failures that `verify()` has yet to recover from.
         self._silent_since: float | None = None
         self._excuses: Counter[UUID] = Counter()
-        self._refusals: Counter[UUID] = Counter()
-        self.shortages = Shortages(config.using)
         # Whether the dispatcher has to call `verify()` before it claims again.
         self.in_doubt = False
 
@@ -181,13 +176,7 @@ class Availability:
 
         Call it in the task's thread. A task can provoke the same errors from a healthy database, so there has
         to be other evidence. Without any, a lost connection or a full disk is excused once.
-
-        A refused connection is excused too, but is no outage: the worker's own connections still work.
         """
-        if isinstance(error, sqlstates.Refusal):
-            self.shortages.note(lease, error.args)
-        if sqlstates.is_refusal(error):
-            return self._excuses_refusal(lease)
         signs = list(filter(sqlstates.is_unavailable, sqlstates.driver_errors(error)))
         if not signs:
             return False
@@ -196,7 +185,7 @@ class Availability:
             allowed = _MOST_EXCUSES
         else:
             allowed = int(disk_full or any(map(sqlstates.is_disconnect, signs)))
-        if not self._spend(self._excuses, lease, allowed):
+        if not self._spend(lease, allowed):
             return False
         with self._lock:
             self._failing.add(DISPATCHER)
@@ -207,14 +196,9 @@ class Availability:
         )
         return True
 
-    def _excuses_refusal(self, lease: Lease) -> bool:
-        if is_excused := self._spend(self._refusals, lease, _MOST_REFUSALS):
-            message = "Run %s is put off: the database had no connection left for it"
-            self.log.warning("run_put_off", message, lease.run_id, **run_facts(lease))
-        return is_excused
-
-    def _spend(self, spent: Counter[UUID], lease: Lease, allowed: int) -> bool:
+    def _spend(self, lease: Lease, allowed: int) -> bool:
         """Count one more excuse for the run; return False if it has had all that are `allowed`."""
+        spent = self._excuses
         with self._lock:
             if spent[lease.run_id] >= allowed:
                 return False
@@ -229,6 +213,8 @@ class Availability:
             with self._connections.own():
                 self._probe(needs_space=disk_full)
         except Exception as error:  # the project's backend may raise anything while it connects
+            if sqlstates.is_refusal(error):  # a full server still serves the open connections
+                return False
             self.failed(DISPATCHER, error)
             return sqlstates.is_unavailable(error)
         return False

@@ -22,7 +22,7 @@ from psycopg import IsolationLevel
 from tenantfair import metrics
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, dedicated, prepared, sqlstates
-from tenantfair.db.deadlines import STALL_SECONDS, Deadline
+from tenantfair.db.deadlines import STALL_SECONDS, Deadline, Patience
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.config import worker_log
 from tenantfair.worker.connections.shared import SharedConnection
@@ -80,6 +80,7 @@ class WorkerConnections:
         # What libpq takes for `options` from a service file; None until a connection has shown it.
         self._service_options: str | None = None
         self._deadlines: set[Deadline] = set()
+        self.patience = Patience()
         heartbeat = get_settings().heartbeat_seconds
         self.deadline_seconds = min(max(heartbeat, _SHORTEST_DEADLINE), _LONGEST_DEADLINE)
         # The search path and role of a session that Django has set up, for sessions made without it.
@@ -114,6 +115,7 @@ class WorkerConnections:
             pid, search_path, role = self.database.one("session_facts")
             # A pooler reports a backend pid of its own.
             self._prepares = pid == connection.connection.info.backend_pid
+        self.patience.is_needed = not self._prepares
         self.session_settings = {"search_path": search_path} | ({"role": role} if role else {})
 
     def own(
@@ -127,7 +129,7 @@ class WorkerConnections:
 
     def shared(self) -> SharedConnection:
         """Return a new connection for several threads."""
-        return SharedConnection(lambda: self._wrapper(self.alias), self.deadline_seconds)
+        return SharedConnection(lambda: self._wrapper(self.alias), self.deadline_seconds, self.patience)
 
     def for_project(self, alias: str) -> AbstractContextManager[BaseDatabaseWrapper]:
         """Do what `own()` does, without the server options that suit only our own statements."""
@@ -160,7 +162,13 @@ class WorkerConnections:
             with self._naming_database():
                 self.log.warning("connection_deaf", message, name, seconds)
 
-        deadline = Deadline(lambda: watched.connection, seconds, on_stall=on_stall, on_expiry=on_expiry)
+        deadline = Deadline(
+            lambda: watched.connection,
+            seconds,
+            on_stall=on_stall,
+            on_expiry=on_expiry,
+            patience=self.patience,
+        )
         if affects_health:
             self._deadlines.add(deadline)
         try:

@@ -11,7 +11,7 @@ from typing import Final
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from tenantfair.db import dedicated, sqlstates
-from tenantfair.db.deadlines import Deadline
+from tenantfair.db.deadlines import Deadline, Patience
 
 # How long a thread waits for its turn before it opens a spare. Most steps are far shorter.
 _TURN_SECONDS: Final = 0.05
@@ -22,12 +22,12 @@ _SPARE_SECONDS: Final = 5.0
 class SharedConnection:
     """A connection that threads use in turn. One that finds it taken for long opens a spare.
 
-    If the server is too full for that, the thread waits up to `patience` seconds more.
+    If the server is too full for that, the thread waits up to `seconds` more.
     """
 
-    def __init__(self, create: Callable[[], BaseDatabaseWrapper], patience: float) -> None:
+    def __init__(self, create: Callable[[], BaseDatabaseWrapper], seconds: float, patience: Patience) -> None:
         self._create = create
-        self._patience = patience
+        self._seconds, self._patience = seconds, patience
         self._changed = threading.Condition()
         # The open connections that nobody uses.
         self._free: list[BaseDatabaseWrapper] = []
@@ -79,11 +79,11 @@ class SharedConnection:
     def _take_spare(self) -> BaseDatabaseWrapper:
         spare = self._unopened()
         try:
-            with Deadline(lambda: spare.connection, self._patience):
+            with Deadline(lambda: spare.connection, self._seconds, patience=self._patience):
                 dedicated.open_session(spare)
         except Exception as error:  # the step will meet it again, and knows what to do about it
             spare.close()
-            if sqlstates.is_refusal(error) and (connection := self._take(self._patience)):
+            if sqlstates.is_refusal(error) and (connection := self._take(self._seconds)):
                 return connection
         with self._changed:
             self._taken += 1

@@ -83,9 +83,7 @@ class LoopAttempt:
         self._owner = attempts.begin(self.control, self.control)
         self._caches = self._spares.take_caches()
         self._companion = Companion(held, config, self._spares)
-        # Asked once, because the steps must not connect on the loop.
-        scarce = held.monitor.scarce_aliases()
-        monitor = replace(held.monitor, excuses=self._excuses, scarce_aliases=lambda: scarce)
+        monitor = replace(held.monitor, excuses=self._excuses)
         attempt = Attempt(held.lease, using=config.using, monitor=monitor)
         self._steps = Steps(attempt, config.worker_id, self._caches)
         self._backend: Any = None
@@ -93,10 +91,7 @@ class LoopAttempt:
             self._backend = task_backends[held.lease.backend]
         # A backend of another package may have the same methods.
         self._needs_thread = getattr(self._backend, "_needs_thread", True)
-        if (put_off := self._spares.turns.admit(held.lease)) is not None:
-            self._finish(put_off, is_in_thread=False)
-            return
-        if self._needs_thread or scarce or self._has_receivers(signals.task_started):
+        if self._needs_thread or self._has_receivers(signals.task_started):
             try:
                 self._companion.run(self._begin_in_thread)
             except RuntimeError:  # the system has no thread

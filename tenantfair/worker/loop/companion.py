@@ -45,8 +45,7 @@ class Companion(Executor):
     def has_state(self) -> bool:
         """Whether later code may need this very thread, for a connection or a thread-local. Ask in a job."""
         is_connected = any(each.connection is not None for each in connections.all(initialized_only=True))
-        has_reserved = self.sessions is not None and self.sessions.has_reserved
-        return is_connected or has_reserved or self._watch is None or not self._watch.is_clean()
+        return is_connected or self._watch is None or not self._watch.is_clean()
 
     def run(self, job: Callable[[], object]) -> None:
         """Have the thread call `job`, which must not raise. Raises `RuntimeError` if the system has none."""

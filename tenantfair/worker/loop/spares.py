@@ -25,8 +25,8 @@ class Spares:
 
     def sessions_for(self, held: HeldLease) -> SharingSessions:
         """Return the sessions of this thread, which works for `held`."""
-        sessions = SharingSessions(self.store, held.monitor.control, self.turns)
-        sessions.lease = held.lease
+        sessions = SharingSessions(self.store, held.lease, held.monitor.control, self.turns)
+        sessions.takes_turns = True
         return sessions
 
     def run_job(self, held: HeldLease, job: Callable[..., Any], *args: Any) -> Any:

@@ -239,7 +239,7 @@ class Executor:
         held, started = job.held, time.monotonic()
         outcome: Outcome = Retry(held.lease, _LOST)
         try:
-            with closing(TaskSessions(self._idle, held.monitor.control, self._turns)) as sessions:
+            with closing(TaskSessions(self._idle, held.lease, held.monitor.control, self._turns)) as sessions:
                 sessions.open()
                 outcome = self._attempt(job, slot)
             if held.harm is not None:

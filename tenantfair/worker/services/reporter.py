@@ -235,4 +235,6 @@ class Reporter(Service):
     def _deadline(self) -> Deadline:
         # Not `WorkerConnections.deadline()`: a stall there makes the worker unhealthy.
         connection = self.context.database.connection
-        return Deadline(lambda: connection.connection, _DEADLINE_SECONDS)
+        return Deadline(
+            lambda: connection.connection, _DEADLINE_SECONDS, patience=self.context.connections.patience
+        )

@@ -14,7 +14,6 @@ from typing import Final
 import psycopg
 
 from tenantfair import metrics, process_table
-from tenantfair.db import sqlstates
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.metrics import store
@@ -56,8 +55,7 @@ class ProcessAttempt:
         self._context.leases.note_absent(held, self._child.pid)
         try:
             if not held.monitor.control.is_abandoned:
-                using, scarce = self._context.config.using, held.monitor.scarce_aliases()
-                self._child.send(messages.Order(held.lease, using, generation, scarce))
+                self._child.send(messages.Order(held.lease, self._context.config.using, generation))
                 with suppress(EOFError, OSError):  # the process has ended
                     self._follow()
         finally:
@@ -112,8 +110,6 @@ class ProcessAttempt:
             case messages.Outage(states):
                 errors = ExceptionGroup("", list(map(_driver_error, states)))
                 self._child.send(self._held.monitor.excuses(errors))
-            case messages.Refused(aliases):
-                self._child.send(self._held.monitor.excuses(sqlstates.Refusal(*aliases)))
 
     def _pass_on_requests(self) -> None:
         monitor, now = self._held.monitor, time.monotonic()

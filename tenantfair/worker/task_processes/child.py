@@ -97,7 +97,7 @@ class Child:
         if order.generation != self._generation:
             self._generation = order.generation
             self._close_sessions()
-        sessions = TaskSessions(self._idle, control)
+        sessions = TaskSessions(self._idle, order.lease, control)
         sessions.open()
         outcome = self._reason_to_decline(order.lease.task_path) or self._execute(order)
         must_exit = setup.is_single_use or control.is_asked  # an interruption can leave any lock taken
@@ -170,8 +170,7 @@ class Child:
         signs = filter(sqlstates.is_unavailable, sqlstates.driver_errors(error))
         if not (states := [sign.sqlstate for sign in signs]):
             return False
-        is_refusal = isinstance(error, sqlstates.Refusal)
-        self._send(messages.Refused(error.args) if is_refusal else messages.Outage(states))
+        self._send(messages.Outage(states))
         return self._answers.get()
 
     # The second thread
@@ -194,8 +193,8 @@ class Child:
         match (
             message := self._worker.recv() if not self._is_busy or self._worker.poll(_CHECK_SECONDS) else None
         ):
-            case Order(scarce_aliases=scarce):
-                self._monitor = LeaseMonitor(excuses=self._is_excused, scarce_aliases=lambda: scarce)
+            case Order():
+                self._monitor = LeaseMonitor(excuses=self._is_excused)
                 self._monitor.control.on_deadline = self._on_deadline
                 self._is_busy, self._reported = True, None
                 self._orders.put(message)

@@ -44,7 +44,6 @@ class Order(NamedTuple):
     lease: Lease
     using: str
     generation: int
-    scarce_aliases: tuple[str, ...]
 
 
 class Request(Enum):
@@ -92,12 +91,6 @@ class Outage(NamedTuple):
 
     # The SQLSTATE of each.
     states: list[str | None]
-
-
-class Refused(NamedTuple):
-    """From the process: these aliases had no connection left. The worker answers as for an `Outage`."""
-
-    aliases: tuple[str, ...]
 
 
 class Ended(NamedTuple):

@@ -1,6 +1,7 @@
 """Tasks that send a mail before their first query, in each way in which a task can be called."""
 
 import asyncio
+from pathlib import Path
 
 from tenantfair.backend import task_options
 from tenantfair.compat import task
@@ -34,13 +35,18 @@ def mail_and_query_apart():
 
 
 @task
-async def mail_slowly_and_query():
+async def mail_query_and_await(count, folder):
+    """Query, and go on only when `count` runs have. One that kept its session would keep them waiting."""
     ledger.append({"event": "mail"})
-    await asyncio.sleep(0.2)
     await Run.objects.aexists()
+    with (queried := Path(folder, "queried")).open("a") as marks:
+        marks.write(".")
+    async with asyncio.timeout(120):
+        while len(queried.read_text()) < count:
+            await asyncio.sleep(0.1)
 
 
-@app.task(name="mail_and_query", bind=True)
-def mail_and_query_in_celery(self):
-    note("mail", redelivered=self.request.delivery_info["redelivered"])
+@app.task(name="mail_and_query")
+def mail_and_query_in_celery():
+    note("mail")
     Run.objects.exists()

@@ -8,17 +8,15 @@ import pytest
 from asgiref.sync import sync_to_async
 from django.db import connection, connections, transaction
 from django.db.backends.signals import connection_created
-from django.db.models.functions import Now
 
 from tenantfair import runs
-from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.execution.sessions import pools, turns
 from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tests.support.worker_parts import GATES, running, until
 from tests.worker.loop import tasks
-from tests.worker.loop.support import TIMEOUT, end_of, enqueue, gate, records
+from tests.worker.loop.support import end_of, enqueue, gate, records
 from tests.worker.loop.tasks import at_gate, limited, once, value_of
 
 pytestmark = pytest.mark.slow
@@ -36,7 +34,7 @@ in_all_modes = pytest.mark.parametrize("line", MODES, indirect=True)
 
 @pytest.fixture(autouse=True)
 def line(request, monkeypatch, configure):
-    """The turns of the worker that the test starts. Nobody is put off unless the test says so."""
+    """The turns of the worker that the test starts."""
     mode = getattr(request, "param", "closed")
     age, options = MODES[mode]
     configure(EVENT_LOOP_CONNECTIONS=None if mode == "sized pool" else SIZE, CONCURRENCY=40)
@@ -44,7 +42,6 @@ def line(request, monkeypatch, configure):
     default = connections.settings["default"]
     changed = default | {"CONN_MAX_AGE": age, "OPTIONS": default["OPTIONS"] | options}
     monkeypatch.setitem(connections.settings, "default", changed)
-    monkeypatch.setattr(turns, "_PATIENCE_SECONDS", tasks.HOUR)
     made = pools.turns_for_loop(["default"])
     monkeypatch.setattr(pools, "turns_for_loop", lambda aliases: made)
     yield made
@@ -217,18 +214,15 @@ def test_a_cancel_reaches_a_coroutine_that_waits_for_a_session(line, configure):
         end()
 
 
-@task_options(timeout=0.2, retry_limit=0)
-@task
-async def count_in_time():
-    await Run.objects.acount()
-
-
 @pytest.mark.parametrize("line", ["closed", "pool"], indirect=True)
-def test_its_time_limit_ends_a_wait_behind_its_own_tenant():
+def test_a_wait_behind_its_own_tenant_does_not_count_towards_the_time_limit(line):
     with running(Worker()):
         end = keep_share()
-        assert end_of(enqueue(count_in_time)) == ["failed", TIMEOUT]
+        run_id = enqueue(count, waiter := gate())
+        until(lambda: line.waiting, "it waits")
+        until(lambda: tasks.GUESTS[waiter].held.monitor.control.deadline == math.inf, "its clock stops")
         end()
+        assert end_of(run_id) == ["completed"]
 
 
 def test_a_wait_behind_other_tenants_does_not_count_towards_the_time_limit(line):
@@ -245,37 +239,19 @@ def test_a_wait_behind_other_tenants_does_not_count_towards_the_time_limit(line)
 
 
 @pytest.mark.parametrize("is_wrapped", [False, True])
-def test_a_run_that_waits_in_vain_is_put_off_once_and_loses_nothing(request, monkeypatch, caplog, is_wrapped):
+def test_a_run_that_waits_long_is_logged_once_and_starts_once(request, monkeypatch, caplog, is_wrapped):
     if is_wrapped:
         request.getfixturevalue("wrapping")
     with running(Worker()):
         end = keep_share()
-        with monkeypatch.context() as patch:
-            patch.setattr(turns, "_PATIENCE_SECONDS", 0.05)
-            run_id = enqueue(count)
-            until(lambda: len(Run.objects.get(run_id=run_id).worker_ids) > 2, "it is claimed again and again")
+        monkeypatch.setattr(turns, "_QUIET_SECONDS", 0)
+        run_id = enqueue(count)
+        until(lambda: records(caplog, "connection_awaited"), "it waits")
         end()
-        Run.objects.filter(run_id=run_id, claim_token=None, finished_at=None).update(wake_at=Now())
         assert end_of(run_id) == ["completed"]
 
-    assert len(records(caplog, "run_put_off")) == 1
-
-
-def test_a_run_that_has_given_its_session_up_outwaits_those_that_have_not_begun(line, monkeypatch, caplog):
-    name = gate()
-    with running(Worker()):
-        begun = enqueue(query_and_wait, name)
-        GATES.wait(f"{name} reached")
-        end = keep_share()
-        monkeypatch.setattr(turns, "_PATIENCE_SECONDS", 0.5)
-        GATES[name].set()
-        until(lambda: line.waiting, "it waits for its second turn")
-        new = enqueue(count)
-        until(lambda: records(caplog, "run_put_off"), "a run is put off")
-        end()
-        assert all_complete([begun, new])
-
-    assert len(Run.objects.get(run_id=begun).worker_ids) == 1
+    logged = [each.run_id for each in records(caplog, "connection_awaited")]
+    assert (logged.count(str(run_id)), len(Run.objects.get(run_id=run_id).worker_ids)) == (1, 1)
 
 
 @once

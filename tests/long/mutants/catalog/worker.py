@@ -190,24 +190,22 @@ MUTANTS = (
         "worker/test_claim_ahead.py::TestRule::test_tenants_that_have_lost_a_turn_get_one_before_more_is_claimed_ahead[a lap]",
     ),
     Mutant(
-        "refusals-bounded",
-        "A task that is always refused a connection fails in the end.",
+        "refusals-awaited",
+        "A task that a full server refuses waits, and repeats nothing.",
         PythonFunction(
-            "tenantfair.worker.connections.availability.Availability._excuses_refusal",
-            "_MOST_REFUSALS",
-            "1000",
+            "tenantfair.execution.sessions.waiting.until_connected", "not sqlstates.is_refusal(error)", "True"
         ),
-        "execution/test_refusals.py::test_a_task_that_is_always_refused_fails_in_the_end_and_stops_no_claim",
+        "execution/test_waiting.py::test_a_cancel_or_the_end_of_a_drain_stops_it[False-while busy]",
     ),
     Mutant(
-        "reserved-target",
-        "A task that points an alias at its tenant's database does not get the session that was reserved.",
+        "waiting-target",
+        "A task that waits for a connection does not get the database that another has chosen meanwhile.",
         PythonFunction(
-            "tenantfair.execution.sessions.reserved.ReservedSession.take",
-            "if is_same and",
-            "if",
+            "tenantfair.execution.sessions.task.TaskSessions._wait_for",
+            "reuse.target_of(connection) != target",
+            "False",
         ),
-        "execution/test_reserved_sessions.py::test_a_task_that_points_the_alias_at_its_tenants_database_gets_that_one",
+        "execution/test_waiting.py::test_a_waiting_task_does_not_get_the_database_that_another_has_chosen",
     ),
     Mutant(
         "session-kept",

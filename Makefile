@@ -1,7 +1,7 @@
 # Needs python3 (3.11 or newer) with pip, and make. Everything else comes into .venv at first use.
 
 .DEFAULT_GOAL := help
-.PHONY: help test test-long test-variants test-oldest test-last-release release-check lint types docs reference pictures demo admin proof soak mutants sql test-matrix test-celery test-products bench bench-peers clean rebuild
+.PHONY: help test test-long test-variants test-oldest release-check lint types docs reference pictures demo admin proof soak mutants sql test-matrix test-celery test-products bench bench-peers clean rebuild
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -13,7 +13,7 @@ PROCESSES = auto
 CORES = $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 # Slow tests often wait for a worker, so they get more processes than there are cores. Whole deployments wait most.
 test-long: PROCESSES = $$(($(CORES) + 1))
-test-variants test-last-release: PROCESSES = $$(($(CORES) + 2))
+test-variants: PROCESSES = $$(($(CORES) + 2))
 PARALLEL = --numprocesses=$(JOBS) --maxprocesses=8
 PYTEST = $(PY) -m pytest --timeout=1200 $(PARALLEL) $(if $(SHUFFLE),--shuffle=$(SHUFFLE))
 
@@ -61,9 +61,6 @@ test-variants: $(VENV)/.browser $(VENV)/.types ## Run the slow tests that CI lea
 test-oldest: $(VENV)/.stamp ## Run real workers on the oldest supported versions
 	@$(PY) -m tests.long.matrix --oldest $(ARGS)
 
-test-last-release: $(VENV)/.browser $(VENV)/.types ## Run the last release's tests that today's do not repeat (ARGS=--all: every one)
-	@$(PY) -m tests.long.release.last_release $(PARALLEL) --dist=worksteal $(ARGS)
-
 release-check: $(VENV)/.stamp ## Run what a release needs beyond .ci/run; it skips what has passed (PART=name)
 	@.ci/install --release
 	@$(PY) -m tests.long.release $(if $(PART),--part $(PART))
@@ -100,8 +97,7 @@ soak: $(VENV)/.stamp ## Use every feature at once under kills, restarts and move
 mutants: $(VENV)/.stamp ## Break each rule once and see that a test notices
 	@$(PY) -m tests.long.mutants $(ARGS)
 
-sql: $(VENV)/.stamp ## Write edited SQL functions into a migration, and update tests/sql/schema.sql
-	@$(PY) -m tests.sql.writer
+sql: $(VENV)/.stamp ## Update tests/sql/schema.sql
 	@$(PY) -m tests.support.db.snapshot $(ARGS)
 
 test-matrix: $(VENV)/.stamp ## Run a slice of the tests on other versions of Python, Django and PostgreSQL

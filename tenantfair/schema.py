@@ -1,7 +1,8 @@
 """Compares a database's schema with the one that this version needs.
 
 A worker refuses to start on a mismatch, which would otherwise show only later, as wrong counts or unclaimed
-runs. Objects that a project adds to the app's tables are ignored.
+runs. Of the functions it demands only those that Python calls, so that a later release can change the others.
+Objects that a project adds to the app's tables are ignored.
 
 A migration of a later release is a mismatch too, unless its name ends with `_fits_NNNN`. Code that has the
 migration of that number may go on.
@@ -12,7 +13,7 @@ from __future__ import annotations
 import pkgutil
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from importlib import import_module
 from itertools import filterfalse
 from typing import Any, Final, NamedTuple
@@ -29,13 +30,14 @@ from tenantfair.exceptions import SchemaMismatch
 from tenantfair.sql import manifest
 
 APP: Final = "tenantfair"
-_OLDEST_FOR_MIGRATIONS: Final = "0015"
 MIN_SERVER_VERSION: Final = 150_000
 INSTALL_LATER_VERSION: Final = "Install the version of tenantfair that this database was migrated with."
 
 # Listed now, because an upgrade may replace or remove the files while this process runs.
 _MIGRATION_MODULES: Final = sorted(
-    module.name for module in pkgutil.iter_modules(import_module(f"{APP}.migrations").__path__)
+    module.name
+    for module in pkgutil.iter_modules(import_module(f"{APP}.migrations").__path__)
+    if not module.name.startswith("_")
 )
 
 # The argument types of each function, as schema_shape.sql prints them.
@@ -44,7 +46,7 @@ FUNCTIONS: Final = {
     for name, function in manifest.functions().items()
 }
 
-# The triggers by table and name, each with its timing.
+# The triggers by table and name, each with its timing. The next release can drop one that is left out.
 TRIGGERS: Final = {
     "tenantfair_absorbed.tenantfair_debounce": "deferred",
     "tenantfair_partition.tenantfair_drop_pause_end": "",
@@ -55,7 +57,6 @@ TRIGGERS: Final = {
     "tenantfair_partition.tenantfair_partition_deleted": "",
     "tenantfair_partition.tenantfair_partition_held": "",
     "tenantfair_partition.tenantfair_partition_schedule": "",
-    "tenantfair_partition.tenantfair_shipment_guard": "",
     "tenantfair_pending.tenantfair_pending_fold": "deferred",
     "tenantfair_policy.tenantfair_policy_audit": "",
     "tenantfair_policy.tenantfair_policy_changed": "",
@@ -153,14 +154,6 @@ def verify(using: str | None = None) -> None:
         raise SchemaMismatch(texts, remedy(databases.default(using).alias))
 
 
-def verify_unless_migrating(using: str) -> None:
-    """Do what `verify()` does, but let a data migration work on the schema of 0.4.0 or a later one."""
-    is_migrating = migrating.is_under_way(using) and connections[using].vendor == "postgresql"
-    pending = pending_migrations(using) if is_migrating else []
-    if not pending or min(pending)[:4] <= _OLDEST_FOR_MIGRATIONS:
-        verify(using)
-
-
 def note_migrated(using: str, **_: Any) -> None:
     """Note the end of `migrate`. This receives `post_migrate`, which `flush` sends too."""
     if migrating.is_under_way(using):
@@ -171,22 +164,31 @@ def note_migrated(using: str, **_: Any) -> None:
 
 
 def problems(using: str | None = None) -> list[str]:
-    """Return what is wrong with the database, one sentence each: what was found and what is needed."""
-    return [problem.text for problem in diagnose(databases.default(using))]
+    """Return what keeps a worker from starting, one sentence each: what was found and what is needed."""
+    return [problem.text for problem in diagnose(databases.default(using), manifest.entry_points())]
 
 
 def object_problems(using: str) -> list[str]:
     """Return the tables, triggers, functions and other objects that are missing or do not work."""
-    return [problem.text for problem in _object_problems(Database(using))]
+    return [problem.text for problem in _object_problems(Database(using), _known_functions(using))]
 
 
-def diagnose(database: Database) -> list[Problem]:
-    """Return the problems of the server, of the applied migrations and of the installed objects."""
+def diagnose(database: Database, functions: Collection[str] | None = None) -> list[Problem]:
+    """Return the problems of the server, of the applied migrations and of the installed objects.
+
+    Of the functions it looks at `functions`, and by default at all that this version can judge.
+    """
     try:
         database.require_postgresql()
     except SchemaMismatch as mismatch:
         return [Problem("server", "vendor", text, blocks_queries=True) for text in mismatch.problems]
-    return [*_server_problems(database), *_migration_problems(database.alias), *_object_problems(database)]
+    objects = _object_problems(database, functions or _known_functions(database.alias))
+    return [*_server_problems(database), *_migration_problems(database.alias), *objects]
+
+
+def _known_functions(alias: str) -> Collection[str]:
+    """Return all functions, or only the entry points if a later version has installed its own."""
+    return manifest.entry_points() if later_migrations(alias) else FUNCTIONS
 
 
 def remedy(alias: str) -> str:
@@ -216,11 +218,20 @@ def _migration_problems(alias: str) -> Iterator[Problem]:
     for name in filterfalse(_fits, later_migrations(alias)):
         text = f"found migration {name} applied, which this version does not have"
         yield Problem("migration", name, text, blocks_queries=True)
-    for name in pending_migrations(alias):
+    pending = pending_migrations(alias)
+    # On a new database a project's data migration may run before the last one, which then changes nothing.
+    if pending == shipped_migrations()[-1:] and _has_todays_functions(alias):
+        return
+    for name in pending:
         yield Problem("migration", name, f"migration {name} is not applied")
 
 
-def _object_problems(database: Database) -> Iterator[Problem]:
+def _has_todays_functions(alias: str) -> bool:
+    shipped = {name: function.body for name, function in manifest.functions().items()}
+    return function_sources(Database(alias)) == shipped
+
+
+def _object_problems(database: Database, functions: Collection[str]) -> Iterator[Problem]:
     objects = _objects(database)
     if not objects:
         yield _faulty("table", "tenantfair_run", "missing")
@@ -234,7 +245,8 @@ def _object_problems(database: Database) -> Iterator[Problem]:
         elif details["trigger", name] != timing:
             yield _faulty("trigger", name, f"not {timing or 'immediate'}")
     overloads = Counter(each.name for each in objects if each.kind == "function")
-    for name, arguments in FUNCTIONS.items():
+    for name in sorted(functions):
+        arguments = FUNCTIONS[name]
         if overloads[name] != 1:
             text = f"found {overloads[name]} functions {name}, need exactly {name}({arguments})"
             yield Problem("function", name, text, blocks_queries=True)
@@ -244,7 +256,7 @@ def _object_problems(database: Database) -> Iterator[Problem]:
     ours = {
         *structure,
         *(("trigger", name) for name in TRIGGERS),
-        *(("function", name) for name in FUNCTIONS),
+        *(("function", name) for name in functions),
     }
     for kind, name, _, fault in objects:
         if fault and (kind, name) in ours:
@@ -297,13 +309,13 @@ def has_tables(using: str) -> bool:
 
 
 def is_installed(using: str) -> bool:
-    """Return whether the migrations up to the one that installs triggers and functions have run."""
+    """Return whether the tables that are no models exist, which come with the triggers and functions."""
     return bool(Database(using).value("table_exists", {"table": "tenantfair_pending"}))
 
 
 def shipped_migrations() -> list[str]:
-    """Return the names of this version's migrations, in order."""
-    return [name for name in _MIGRATION_MODULES if name[0] != "_"]
+    """Return the names of this version's migrations in order, without the one that joins them."""
+    return _MIGRATION_MODULES[1:]
 
 
 def applied_migrations(alias: str) -> set[str] | None:
@@ -327,7 +339,7 @@ def pending_migrations(using: str) -> list[str]:
 def later_migrations(using: str) -> list[str]:
     """Return the migrations that have run on the alias `using` and that this version does not have."""
     applied = applied_migrations(using)
-    return [] if applied is None else sorted(applied.difference(shipped_migrations()))
+    return [] if applied is None else sorted(applied.difference(_MIGRATION_MODULES))
 
 
 def _fits(later_migration: str) -> bool:
@@ -347,7 +359,7 @@ def prepare_unmigrated(using: str, **_: Any) -> None:
         and router.allow_migrate_model(using, apps.get_model(APP, "Run"))
         and not has_tables(using)
     ):
-        _install(using, shipped_migrations()[:1])
+        _install(using, shipped_migrations()[0])
 
 
 def install_unmigrated(using: str) -> None:
@@ -357,17 +369,16 @@ def install_unmigrated(using: str) -> None:
     the objects do not exist yet.
     """
     if _migrations_are_off() and has_tables(using) and not is_installed(using):
-        _install(using, shipped_migrations())
+        _install(using, _MIGRATION_MODULES[0])
 
 
 def _migrations_are_off() -> bool:
     return MigrationLoader.migrations_module(APP)[0] is None
 
 
-def _install(using: str, names: list[str]) -> None:
+def _install(using: str, migration: str) -> None:
     state = ProjectState()
     with connections[using].schema_editor(atomic=True) as editor:
-        for name in names:
-            for operation in import_module(f"{APP}.migrations.{name}").Migration.operations:
-                if isinstance(operation, migrations.RunSQL):
-                    operation.database_forwards(APP, editor, state, state)
+        for operation in import_module(f"{APP}.migrations.{migration}").Migration.operations:
+            if isinstance(operation, migrations.RunSQL):
+                operation.database_forwards(APP, editor, state, state)

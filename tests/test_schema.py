@@ -17,7 +17,6 @@ from tenantfair.sql import manifest
 from tenantfair.testing import drain
 from tests.support import tasks
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
-from tests.support.db.retired import RETIRED_FUNCTIONS
 from tests.support.db.snapshot import dump
 from tests.support.db.templates import cloned_domain
 
@@ -47,9 +46,9 @@ def test_every_installed_function_and_trigger_is_one_that_is_needed(alias: str) 
     objects = schema._objects(Database(alias))
     functions = {each.name: each.detail for each in objects if each.kind == "function"}
 
-    assert functions.keys() - schema.FUNCTIONS.keys() == RETIRED_FUNCTIONS
-    assert functions.items() >= schema.FUNCTIONS.items()
-    assert {each.name: each.detail for each in objects if each.kind == "trigger"} == schema.TRIGGERS
+    assert functions == schema.FUNCTIONS
+    triggers = {each.name: each.detail for each in objects if each.kind == "trigger"}
+    assert triggers == schema.TRIGGERS | {"tenantfair_partition.tenantfair_shipment_guard": ""}
     assert [each for each in objects if each.fault] == []
 
 
@@ -124,10 +123,6 @@ DAMAGES = {
     f"CREATE PROCEDURE {CLAIM} LANGUAGE sql SET search_path FROM CURRENT AS 'SELECT 1'": (
         "function tenantfair_claim is not a plain function"
     ),
-    "DROP FUNCTION tenantfair_park": "found 0 functions tenantfair_park, need exactly tenantfair_park(",
-    "ALTER FUNCTION tenantfair_run_changed SECURITY INVOKER": (
-        "function tenantfair_run_changed is not run with the rights of its owner"
-    ),
     "ALTER TABLE tenantfair_partition DISABLE TRIGGER tenantfair_partition_changed": (
         "trigger tenantfair_partition.tenantfair_partition_changed is disabled"
     ),
@@ -140,8 +135,8 @@ DAMAGES = {
     f"ALTER FUNCTION {CLAIM} SECURITY DEFINER": (
         "function tenantfair_claim is run with the rights of its owner"
     ),
-    "ALTER FUNCTION tenantfair_run_deleted() SECURITY INVOKER": (
-        "function tenantfair_run_deleted is not run with the rights of its owner"
+    "ALTER FUNCTION tenantfair_fold() SECURITY INVOKER": (
+        "function tenantfair_fold is not run with the rights of its owner"
     ),
     "ALTER TABLE tenantfair_partition DISABLE TRIGGER ALL;"
     "ALTER TABLE tenantfair_partition ENABLE TRIGGER USER": (
@@ -197,6 +192,36 @@ def test_each_damage_is_named_with_what_was_found_and_what_is_needed(
     with pytest.raises(SchemaMismatch) as caught:
         schema.verify(alias)
     assert caught.value.problems == found
+
+
+@pytest.mark.parametrize(
+    ("change", "problem"),
+    [
+        ("DROP FUNCTION tenantfair_park", "found 0 functions tenantfair_park"),
+        ("ALTER FUNCTION tenantfair_run_changed SECURITY INVOKER", "tenantfair_run_changed is not run with"),
+        ("DROP TYPE tenantfair_visit CASCADE", "found 0 functions tenantfair_"),
+    ],
+)
+def test_only_the_doctor_demands_inner_functions_and_a_later_release_may_change_them(alias, change, problem):
+    execute(alias, change)
+
+    assert schema.problems(alias) == []
+    assert problem in str(doctor.examine(alias).findings)
+    assert problem in str(schema.object_problems(alias))
+
+    later = (
+        "INSERT INTO django_migrations (app, name, applied) VALUES ('tenantfair', '0999_fits_0030', now())"
+    )
+    execute(alias, later)
+    assert (schema.diagnose(Database(alias)), schema.object_problems(alias)) == ([], [])
+
+
+def test_the_last_migration_is_demanded_unless_its_functions_are_there(alias):
+    execute(alias, f"DELETE FROM django_migrations WHERE name = '{schema.shipped_migrations()[-1]}'")
+    assert schema.problems(alias) == []
+
+    execute(alias, "CREATE OR REPLACE FUNCTION tenantfair_actor() RETURNS text LANGUAGE sql AS 'SELECT NULL'")
+    assert schema.problems(alias) == [f"migration {schema.shipped_migrations()[-1]} is not applied"]
 
 
 def test_a_database_without_the_tables_names_the_command_that_makes_them() -> None:
@@ -255,7 +280,7 @@ def test_the_installed_bodies_are_those_of_the_shipped_files(alias: str) -> None
     shipped = {name: function.body for name, function in manifest.functions().items()}
     installed = schema.function_sources(Database(alias))
 
-    assert {name: body for name, body in installed.items() if name not in RETIRED_FUNCTIONS} == shipped
+    assert installed == shipped
 
 
 @pytest.mark.slow

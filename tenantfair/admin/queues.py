@@ -48,7 +48,6 @@ from tenantfair.models import Queue, WorkerStatus
 from tenantfair.monitoring import Problem, Wait, breakdown, findings
 from tenantfair.monitoring.breakdown import Breakdown
 from tenantfair.policy import QueueLimit
-from tenantfair.policy.queues import count_old_workers
 from tenantfair.quantities import MAX_BURST
 from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 
@@ -105,9 +104,6 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
         form = LimitForm(request.POST if request.method == "POST" else None, initial=asdict(stored))
         if form.is_valid() and form.save(name, access.using):
             self.message_user(request, _("The limit of %s was saved.") % quoted(name), messages.SUCCESS)
-            if any(form.cleaned_data.values()) and count_old_workers(access.using):
-                text = _("Workers older than 0.4.0 are running. Upgrade them, so that a rate holds exactly.")
-                self.message_user(request, text, messages.WARNING)
             return HttpResponseRedirect(self.url("changelist"))
         context = {
             "title": _("Limit of the queue %s") % quoted(name),

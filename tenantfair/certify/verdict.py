@@ -45,15 +45,6 @@ class Reason(StrEnum):
     MISSING = "the cursor was moved by something other than a recorded claim"
     FUNCTION = "a function was replaced"
     VIOLATED = "a rule was broken in it"
-    # Reasons of 0.1.0. Such waits are judged now; the names remain for programs that use them.
-    RING = "a scope joined or left the ring"
-    CAP = "a cap changed"
-    POLICY = "the policy changed"
-    ROLLED_BACK = "a claim was rolled back"
-    NOT_ADMISSIBLE = "the scope could not be granted anything for a time"
-    DISTURBED = "another transaction was changing the scope's runs or partition"
-    LATE = "the scope became grantable only during the call that served it"
-    DAWN = "the bound depends on whether it began with one claim or the next"
 
 
 class Rule(StrEnum):

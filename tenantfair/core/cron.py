@@ -32,7 +32,7 @@ _FIELDS: Final = (
 def normal_form(text: str) -> str:
     """Return five plain fields for a nickname, long names or spaced lists. Other text is left as it is.
 
-    This form is stored, because workers of 0.2.0 read no other.
+    This form is stored.
     """
     if nickname := NICKNAMES.get(text.strip().lower()):
         return nickname

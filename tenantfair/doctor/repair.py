@@ -108,8 +108,7 @@ def reinstall(using: str | None = None, *, lock_timeout_ms: int = LOCK_TIMEOUT_M
     with _repair_transaction(database):
         database.execute("set_lock_timeout", [f"{lock_timeout_ms}ms"])
         database.execute("doctor_lock_tables")
-        functions = {name: function.definition for name, function in manifest.functions().items()}
-        database.raw(sql.pinned("\n".join(manifest.in_creation_order(functions))))
+        database.raw(sql.pinned(manifest.creation()))
         for trigger, definition in manifest.triggers().items():
             if trigger in _CONSTRAINT_TRIGGERS:
                 # Dropping it waits for every transaction that has written to its table, so keep a sound one.

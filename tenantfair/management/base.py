@@ -267,7 +267,7 @@ def require_alias(alias: str) -> None:
 def checked_alias(given: str | None) -> str:
     """Return the alias to work on, after verifying its schema. Use it inside `exit_codes()`."""
     alias = alias_of(given)
-    schema.verify_unless_migrating(alias)
+    schema.verify(alias)
     return alias
 
 

@@ -6,28 +6,20 @@ import django.db.models.functions.datetime
 from django.db import migrations, models
 
 import tenantfair.run_ids
+from tenantfair.migrations._operations import ForwardOnly
 from tenantfair.sql import install
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     initial = True
 
     dependencies = []
 
     operations = [
         # The constraints and a default below call these.
-        migrations.RunSQL(
-            install("tenantfair_policy_shape.v1"),
-            "DROP FUNCTION tenantfair_policy_shape(smallint, text, integer, integer, integer, integer, integer, bigint, bigint, bigint, smallint, timestamptz)",
-        ),
-        migrations.RunSQL(
-            install("tenantfair_run_shape.v1"),
-            "DROP FUNCTION tenantfair_run_shape(text, text, timestamptz, uuid, timestamptz, timestamptz, timestamptz, text, timestamptz, integer, integer, integer, bigint, smallint)",
-        ),
-        migrations.RunSQL(
-            install("tenantfair_new_run_id.v1"),
-            "DROP FUNCTION tenantfair_new_run_id()",
-        ),
+        migrations.RunSQL(install("tenantfair_policy_shape")),
+        migrations.RunSQL(install("tenantfair_run_shape")),
+        migrations.RunSQL(install("tenantfair_new_run_id")),
         migrations.CreateModel(
             name="Partition",
             fields=[

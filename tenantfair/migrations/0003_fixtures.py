@@ -1,11 +1,11 @@
 """Indexes the failed and cancelled runs of each tenant, without blocking workers while the index is built."""
 
-from django.db import migrations, models
+from django.db import models
 
-from tenantfair.migrations._operations import ReplaceIndexConcurrently
+from tenantfair.migrations._operations import ForwardOnly, ReplaceIndexConcurrently
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     atomic = False
 
     dependencies = [("tenantfair", "0002_install")]

@@ -1,17 +1,18 @@
-"""Adds the columns and tables of the new claim. No row is rewritten, and the claim of 0002 still works."""
+"""Adds the columns and tables of parking, groups and rates. No row is rewritten."""
 
 from django.db import migrations, models
 
+from tenantfair.migrations._operations import ForwardOnly
 from tenantfair.sql import install, load
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     dependencies = [
         ("tenantfair", "0003_fixtures"),
     ]
 
     operations = [
-        migrations.RunSQL(load("lock_domain"), migrations.RunSQL.noop),
+        migrations.RunSQL(load("lock_domain")),
         migrations.AddField(
             model_name="partition",
             name="bucket_empty_at",
@@ -174,7 +175,5 @@ class Migration(migrations.Migration):
             name="move_state",
             field=models.JSONField(null=True),
         ),
-        migrations.RunSQL(
-            install("tenantfair_scheduler.v1"), load("lock_domain") + load("tenantfair_scheduler.v1.reverse")
-        ),
+        migrations.RunSQL(install("parking_tables")),
     ]

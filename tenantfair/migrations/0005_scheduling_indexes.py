@@ -1,14 +1,14 @@
-"""Builds the indexes of the new claim without blocking enqueues. It can be run again if it is interrupted."""
+"""Builds the indexes of priorities and groups without blocking enqueues. It can be run again if it is interrupted."""
 
 from django.db import migrations, models
 from django.db.models.lookups import Exact
 
-from tenantfair.migrations._operations import DropLeftoverIndex, ReplaceIndexConcurrently
+from tenantfair.migrations._operations import DropLeftoverIndex, ForwardOnly, ReplaceIndexConcurrently
 
 DROP_GROUP = "ALTER TABLE tenantfair_partition DROP CONSTRAINT IF EXISTS tenantfair_partition_group"
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     atomic = False
 
     dependencies = [("tenantfair", "0004_scheduling_fields")]
@@ -56,14 +56,13 @@ class Migration(migrations.Migration):
                 ),
             ],
             database_operations=[
-                migrations.RunSQL(DROP_GROUP, migrations.RunSQL.noop),
+                migrations.RunSQL(DROP_GROUP),
                 DropLeftoverIndex("tenantfair_partition", "tenantfair_partition_group"),
                 migrations.RunSQL(
                     [
                         "CREATE UNIQUE INDEX CONCURRENTLY tenantfair_partition_group ON tenantfair_partition (scope_key, group_key)",
                         "ALTER TABLE tenantfair_partition ADD CONSTRAINT tenantfair_partition_group UNIQUE USING INDEX tenantfair_partition_group",
-                    ],
-                    DROP_GROUP,
+                    ]
                 ),
             ],
         ),

@@ -2,10 +2,10 @@
 
 from django.db import migrations, models
 
-from tenantfair.migrations._operations import DropLeftoverIndex
+from tenantfair.migrations._operations import DropLeftoverIndex, ForwardOnly
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     atomic = False
 
     dependencies = [("tenantfair", "0006_small_claim")]
@@ -29,15 +29,13 @@ class Migration(migrations.Migration):
             ],
             database_operations=[
                 migrations.RunSQL(
-                    'ALTER TABLE tenantfair_run ADD COLUMN IF NOT EXISTS unique_key text COLLATE "C"',
-                    "ALTER TABLE tenantfair_run DROP COLUMN IF EXISTS unique_key",
+                    'ALTER TABLE tenantfair_run ADD COLUMN IF NOT EXISTS unique_key text COLLATE "C"'
                 ),
                 DropLeftoverIndex("tenantfair_run", "tenantfair_run_unique_key"),
                 migrations.RunSQL(
                     "CREATE UNIQUE INDEX CONCURRENTLY tenantfair_run_unique_key"
                     " ON tenantfair_run (unique_key, scope_key, task_path)"
-                    " WHERE finished_at IS NULL AND unique_key IS NOT NULL",
-                    migrations.RunSQL.noop,  # the index goes with the column
+                    " WHERE finished_at IS NULL AND unique_key IS NOT NULL"
                 ),
             ],
         ),

@@ -3,8 +3,10 @@
 import django.db.models.functions.datetime
 from django.db import migrations, models
 
+from tenantfair.migrations._operations import ForwardOnly
 
-class Migration(migrations.Migration):
+
+class Migration(ForwardOnly):
     dependencies = [
         ("tenantfair", "0007_unique_keys"),
     ]

@@ -6,13 +6,11 @@ import django.db.models.functions.datetime
 from django.db import migrations, models
 
 import tenantfair.run_ids
-from tenantfair.sql import install, load, manifest
-
-FILES = manifest.INSTALLED_BY["0009_monitoring"]
-ADDED = [name for file in FILES for name in manifest.functions_of(file)]
+from tenantfair.migrations._operations import ForwardOnly
+from tenantfair.sql import install, load
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     dependencies = [
         ("tenantfair", "0008_periodic_tasks"),
     ]
@@ -182,8 +180,5 @@ class Migration(migrations.Migration):
             ],
             options={"default_permissions": ()},
         ),
-        migrations.RunSQL(
-            load("lock_domain") + "".join(map(install, (*FILES, "grant_monitoring"))),
-            load("lock_domain") + f"DROP FUNCTION {', '.join(ADDED)} CASCADE;",
-        ),
+        migrations.RunSQL(load("lock_domain") + install("grant_monitoring")),
     ]

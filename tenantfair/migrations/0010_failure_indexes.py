@@ -1,9 +1,9 @@
 """Indexes failed runs and paused tenants without blocking enqueues. It can be run again if interrupted."""
 
-from django.db import migrations, models
+from django.db import models
 from django.db.models.functions import Coalesce, Left
 
-from tenantfair.migrations._operations import ReplaceIndexConcurrently
+from tenantfair.migrations._operations import ForwardOnly, ReplaceIndexConcurrently
 
 PREFIXES: dict[str, list[models.F | models.Func]] = {
     "tenantfair_run_failures": [],
@@ -12,7 +12,7 @@ PREFIXES: dict[str, list[models.F | models.Func]] = {
 }
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     atomic = False
 
     dependencies = [("tenantfair", "0009_monitoring")]

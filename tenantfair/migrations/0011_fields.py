@@ -1,12 +1,11 @@
-"""Adds columns and tables. No row is rewritten, and processes of 0.2.0 need not write any of them."""
+"""Adds columns and tables. No row is rewritten."""
 
 from django.db import migrations, models
 from django.db.models.functions import Now
 
+from tenantfair.migrations._operations import ForwardOnly
 from tenantfair.run_ids import new_run_id
 from tenantfair.sql import install, load
-
-LOCKS = load("lock_beside_workers")
 
 BATCH_STATE = models.Case(
     models.When(cancelled_at__isnull=False, then=models.Value("cancelled")),
@@ -21,7 +20,7 @@ BATCH_STATE = models.Case(
 )
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     dependencies = [("tenantfair", "0010_failure_indexes")]
 
     operations = [
@@ -46,20 +45,12 @@ class Migration(migrations.Migration):
                 "verbose_name_plural": "history entries",
             },
         ),
-        migrations.RunSQL(LOCKS, migrations.RunSQL.noop),
-        migrations.RunSQL(install("tenantfair_absorbed.v1"), "DROP TABLE tenantfair_absorbed;"),
-        migrations.RunSQL(install("tenantfair_roster_table.v1"), "DROP TABLE tenantfair_roster;"),
-        migrations.RunSQL(
-            install("tenantfair_recheck.v1"), "ALTER TABLE tenantfair_alarm DROP COLUMN recheck_since;"
-        ),
-        migrations.RunSQL(
-            "DROP INDEX tenantfair_pending_xid;",
-            "CREATE INDEX tenantfair_pending_xid ON tenantfair_pending (xid);",
-        ),
-        migrations.RunSQL(
-            install("tenantfair_running_total.v1"),
-            "ALTER TABLE tenantfair_pending DROP COLUMN place, DROP COLUMN total;",
-        ),
+        migrations.RunSQL(load("lock_beside_workers")),
+        migrations.RunSQL(install("absorbed_table")),
+        migrations.RunSQL(install("roster_table")),
+        migrations.RunSQL(install("alarm_recheck")),
+        migrations.RunSQL("DROP INDEX tenantfair_pending_xid;"),
+        migrations.RunSQL(install("pending_totals")),
         migrations.AddField(
             "partition", "max_backlog", models.IntegerField(null=True, verbose_name="backlog quota")
         ),
@@ -155,7 +146,7 @@ class Migration(migrations.Migration):
                 ],
             },
         ),
-        migrations.RunSQL(install("tenantfair_batch_table.v1"), migrations.RunSQL.noop),
+        migrations.RunSQL(install("batch_table")),
         migrations.CreateModel(
             name="Progress",
             fields=[
@@ -168,13 +159,9 @@ class Migration(migrations.Migration):
             ],
             options={"default_permissions": ()},
         ),
-        migrations.RunSQL(install("tenantfair_progress_table.v1"), migrations.RunSQL.noop),
-        migrations.RunSQL(
-            install("tenantfair_pending_batches.v1"),
-            "ALTER TABLE tenantfair_pending"
-            " DROP batch_id, DROP completed, DROP failed, DROP cancelled, DROP cancels, DROP adds_to;",
-        ),
-        migrations.RunSQL(install("grant_new_tables"), migrations.RunSQL.noop),
+        migrations.RunSQL(install("progress_table")),
+        migrations.RunSQL(install("pending_batches")),
+        migrations.RunSQL(install("grant_new_tables")),
         migrations.CreateModel(
             name="Task",
             fields=[],
@@ -197,6 +184,4 @@ class Migration(migrations.Migration):
             },
             bases=("tenantfair.policy",),
         ),
-        # Last, so that going back takes the locks first.
-        migrations.RunSQL(migrations.RunSQL.noop, LOCKS),
     ]

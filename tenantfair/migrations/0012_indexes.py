@@ -1,12 +1,12 @@
 """Adds indexes without blocking enqueues. It can be run again if it is interrupted."""
 
-from django.db import migrations, models
+from django.db import models
 from django.db.models.functions import Coalesce
 
-from tenantfair.migrations._operations import ReplaceIndexConcurrently
+from tenantfair.migrations._operations import ForwardOnly, ReplaceIndexConcurrently
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     atomic = False
 
     dependencies = [("tenantfair", "0011_fields")]

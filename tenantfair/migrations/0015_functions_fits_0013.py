@@ -1,22 +1,7 @@
-"""Replaces the functions that have changed since 0013. 0.3.0 works with them.
+"""Keeps its name for the databases and projects that know it. The last migration installs the functions."""
 
-It is separate from 0014 for the way back: a claim that waits for the reverse has already begun in the newer
-function, and needs the columns and functions of 0014 until it ends.
-"""
-
-from django.db import migrations
-
-from tenantfair.sql import install, load, manifest, pinned
-
-NAME = "0015_functions_fits_0013"
+from tenantfair.migrations._operations import ForwardOnly
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     dependencies = [("tenantfair", "0014_fields_fits_0013")]
-
-    operations = [
-        migrations.RunSQL(
-            load("lock_beside_workers") + "".join(map(install, manifest.INSTALLED_BY[NAME])),
-            load("lock_beside_workers") + pinned(manifest.reverse_of(NAME)),
-        ),
-    ]

@@ -1,14 +1,13 @@
 """Adds two indexes without blocking enqueues. It can be run again if it is interrupted."""
 
-from django.db import migrations, models
+from django.db import models
 from django.db.models.functions import Left
 from django.db.models.lookups import Exact
 
-from tenantfair.migrations._operations import ReplaceIndexConcurrently
-from tenantfair.sql import load
+from tenantfair.migrations._operations import ForwardOnly, ReplaceIndexConcurrently
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     atomic = False
 
     dependencies = [("tenantfair", "0017_functions_fits_0013")]
@@ -37,5 +36,4 @@ class Migration(migrations.Migration):
                 ),
             ),
         ),
-        migrations.RunSQL(migrations.RunSQL.noop, load("require_no_run_behind")),
     ]

@@ -1,16 +1,7 @@
-"""Installs the functions and triggers that have changed. Written by `make sql`; do not edit."""
+"""Keeps its name for the databases and projects that know it. The last migration installs the functions."""
 
-from django.db import migrations
-
-from tenantfair.migrations._locks import lock_with_parking
-from tenantfair.sql import install
+from tenantfair.migrations._operations import ForwardOnly
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     dependencies = [("tenantfair", "0023_new_functions_fits_0013")]
-
-    operations = [
-        lock_with_parking(),
-        migrations.RunSQL(install("0024_functions"), install("0024_functions.reverse")),
-        lock_with_parking(),
-    ]

@@ -1,11 +1,7 @@
-"""Adds the types that hold the state of a claim. Releases from 0.3.0 on work with that."""
+"""Keeps its name for the databases and projects that know it. The last migration installs the functions."""
 
-from django.db import migrations
-
-from tenantfair.sql import install
+from tenantfair.migrations._operations import ForwardOnly
 
 
-class Migration(migrations.Migration):
+class Migration(ForwardOnly):
     dependencies = [("tenantfair", "0026_functions_fits_0013")]
-
-    operations = [migrations.RunSQL(install("call_types.v1"), install("call_types.v1.reverse"))]

@@ -18,11 +18,11 @@ class _Lock(migrations.RunSQL):
 
 
 def lock_with_parking() -> migrations.RunSQL:
-    """Return `lock_beside_workers` for those tables too. Put it first, and for the reverse also last.
+    """Return `lock_beside_workers` for those tables too. Put it first.
 
     Sweeps take the nudges before the policy, and the progress before the runs, so later locks could deadlock.
     """
     mode = "IN ACCESS EXCLUSIVE MODE"
     tables = "tenantfair_nudge, tenantfair_alarm, tenantfair_progress"
     lock = load("lock_beside_workers").replace(mode, f", {tables} {mode}")
-    return _Lock(lock, lock)
+    return _Lock(lock, migrations.RunSQL.noop)

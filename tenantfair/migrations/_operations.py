@@ -1,16 +1,33 @@
-"""Operations that several migrations use. What they do to the schema is part of those migrations."""
+"""The base class and the operations that several migrations use."""
 
 from typing import Any
 
 from django.contrib.postgres.operations import AddIndexConcurrently
 from django.db import router
-from django.db.migrations import AddIndex
+from django.db.migrations import AddIndex, Migration
+from django.db.migrations.exceptions import IrreversibleError
 from django.db.migrations.operations.base import Operation
 
 _INDEX_OF_TABLE = """
     SELECT index.oid::regclass::text FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
     WHERE indrelid = to_regclass(%s) AND index.relname = %s
 """
+
+
+class ForwardOnly(Migration):
+    """A migration that cannot be reversed, because the package has no earlier release's functions."""
+
+    def __init__(self, name: str, app_label: str) -> None:
+        super().__init__(name, app_label)
+        # With deferred statements left, Django records a migration only after its commit. If `migrate` is
+        # killed between the two, it cannot be run again.
+        self.operations = [*self.operations, RunDeferred()]
+
+    def unapply(self, project_state: Any, schema_editor: Any, collect_sql: bool = False) -> Any:
+        raise IrreversibleError(
+            "tenantfair cannot be migrated to an earlier release. Run `manage.py migrate tenantfair`. The"
+            " previous release works on the schema that this leaves, and `zero` can then remove it"
+        )
 
 
 def _drop_index(schema_editor: Any, table: str, name: str) -> None:
@@ -31,7 +48,7 @@ def _is_in_transaction(schema_editor: Any) -> bool:
 
 
 def _build_indexes_plainly(schema_editor: Any) -> None:
-    """Take CONCURRENTLY out of the rest of this migration, whose text is released and cannot change."""
+    """Take CONCURRENTLY out of the rest of this migration."""
     execute = schema_editor.execute
     schema_editor.execute = lambda sql, params=(): execute(
         str(sql).replace("INDEX CONCURRENTLY", "INDEX"), params
@@ -57,9 +74,6 @@ class DropLeftoverIndex(Operation):
             if _is_in_transaction(schema_editor):
                 _build_indexes_plainly(schema_editor)
 
-    def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
-        pass
-
 
 class ReplaceIndexConcurrently(AddIndexConcurrently):
     """Drops the index first, because an interrupted build leaves an invalid one of the same name.
@@ -74,11 +88,16 @@ class ReplaceIndexConcurrently(AddIndexConcurrently):
             operation = AddIndex if _is_in_transaction(schema_editor) else AddIndexConcurrently
             operation.database_forwards(self, app_label, schema_editor, from_state, to_state)
 
-    def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
-        model = from_state.apps.get_model(app_label, self.model_name)
-        if not self.allow_migrate_model(schema_editor.connection.alias, model):
-            return
-        if schema_editor.collect_sql:
-            super().database_backwards(app_label, schema_editor, from_state, to_state)
-        else:
-            _drop_index(schema_editor, model._meta.db_table, self.index.name)
+
+class RunDeferred(Operation):
+    """Runs the statements that Django keeps for the end of a migration, such as those of some indexes."""
+
+    def describe(self) -> str:
+        return "Run the deferred statements"
+
+    def state_forwards(self, app_label: str, state: Any) -> None:
+        pass
+
+    def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
+        while schema_editor.deferred_sql:
+            schema_editor.execute(schema_editor.deferred_sql.pop(0), None)

@@ -49,14 +49,14 @@ class WorkerStatus(DerivedState):
     queues = models.JSONField(_("queues"), null=True)
     threads = models.IntegerField(_("threads"))
     busy = models.IntegerField(_("busy threads"), default=0)
-    # How many threads it does not lend. A worker of 0.3.0 does not say.
+    # How many threads it does not lend.
     reserve = models.IntegerField(_("reserved threads"), db_default=0)
     # The ids of the runs that it executes, as text.
     run_ids = models.JSONField(_("runs"), default=list)
     # Null if the worker only polls.
     is_listening = models.BooleanField(_("listening"), null=True)
     is_draining = models.BooleanField(_("draining"), default=False)
-    # The digest of its settings for the domain, and its RETENTION in seconds. Null in a worker of 0.2.0.
+    # The digest of its settings for the domain, and its RETENTION in seconds.
     settings_digest = models.TextField(null=True, editable=False)  # noqa: DJ001
     retention = models.JSONField(null=True, editable=False)
     drain_requested_at = models.DateTimeField(_("asked to drain at"), null=True)

@@ -27,7 +27,7 @@ class PeriodicTick(models.Model):
     absent = models.JSONField(null=True)
     # How far a tick has come that some tenants have not had yet.
     progress = models.JSONField(null=True)
-    last_error = models.TextField(null=True)  # noqa: DJ001 - workers of 0.2.0 do not write it
+    last_error = models.TextField(null=True)  # noqa: DJ001 - NULL unless it has failed
     # The ids of its last ten runs, the newest first. No index of runs leads from a schedule to them.
     last_runs = models.JSONField(null=True)
 

@@ -44,7 +44,7 @@ class Policy(models.Model):
     scan_laps = models.BigIntegerField(_("laps"), db_default=0)
     scan_lap_end = models.BigIntegerField(_("last position of the lap"), null=True)
     scan_turn_used = models.IntegerField(_("starts in the current turn"), db_default=0)
-    # Unused. Processes of 0.1.0 still read it during an upgrade.
+    # Unused. It stays because files from `dumpdata` name it.
     scan_fruitless = models.SmallIntegerField(_("fruitless inspections of the last claim"), db_default=0)
     share = models.TextField(_("what is shared"), choices=Share, db_default=Share.STARTS)
     rate = models.TextField(_("default rate"), null=True)  # noqa: DJ001 - null is no rate

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from django.db import models
 
-from tenantfair.models.added import added
 from tenantfair.models.base import DerivedState
 
 
@@ -22,8 +21,8 @@ class Progress(DerivedState):
     message = models.TextField()
     # What a task of another framework has reported, in that framework's own format.
     detail = models.TextField(null=True)  # noqa: DJ001 - NULL takes no space
-    # When the values last changed. A worker of 0.4.0 does not say.
-    reported_at = added(models.DateTimeField(null=True))
+    # When the values last changed.
+    reported_at = models.DateTimeField(null=True)
 
     class Meta:
         default_permissions = ()

@@ -10,7 +10,6 @@ from django.db.models.functions import Coalesce, Left, Now
 from django.db.models.lookups import Exact
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.models.added import added
 from tenantfair.models.base import GeneratedField, check_function
 from tenantfair.run_ids import new_run_id
 
@@ -78,9 +77,9 @@ class Run(models.Model):
     # The due time of a run that the pause of its task has set aside (decision 0052).
     paused_due_at = models.DateTimeField(null=True)
     # An unfinished run that has a serial key and does not hold it is `waiting` (decision 0053).
-    key_held_since = added(models.DateTimeField(_("got its key at"), null=True))
+    key_held_since = models.DateTimeField(_("got its key at"), null=True)
     # The end of its last wait. A signal wakes the run while this is also its due time.
-    wait_until = added(models.DateTimeField(null=True))
+    wait_until = models.DateTimeField(null=True)
     # The failures that it had when it last yielded, snoozed or waited. Any more have come in a row.
     past_failures = models.IntegerField(null=True)
     # There is no foreign key, which would lock the batch's row. A run with a stage is a counted member.
@@ -103,7 +102,7 @@ class Run(models.Model):
     poison_reason = models.TextField(_("poison reason"), null=True)  # noqa: DJ001 - NULL unless poisoned
     unique_key = models.TextField(_("unique key"), null=True, db_collation="C")  # noqa: DJ001 - not indexed if NULL
     debounce_key = models.TextField(_("debounce key"), null=True, db_collation="C")  # noqa: DJ001 - as above
-    serial_key = added(models.TextField(_("serial key"), null=True, db_collation="C"))
+    serial_key = models.TextField(_("serial key"), null=True, db_collation="C")  # noqa: DJ001 - as above
     # The W3C trace context of the enqueue; see `tenantfair.telemetry.otel`.
     trace_context = models.TextField(_("trace context"), null=True)  # noqa: DJ001 - NULL takes no space
     # Set while a move hands the run over. The target may have it already, so this copy must not change.
@@ -114,11 +113,11 @@ class Run(models.Model):
     state = models.JSONField(_("saved state"), null=True)
     result = models.JSONField(_("result"), null=True)
     # The task's progress at its last checkpoint or outcome.
-    last_progress = added(models.JSONField(null=True))
+    last_progress = models.JSONField(null=True)
     # The task and the options of the run that follows each end, and the id of the last such run.
-    on_end = added(models.JSONField(null=True))
+    on_end = models.JSONField(null=True)
     # In that run, the end which it follows (decision 0054).
-    followed_end = added(models.JSONField(null=True))
+    followed_end = models.JSONField(null=True)
     pending_signals = models.JSONField(
         _("pending signals"), default=list, db_default=Value([], models.JSONField())
     )

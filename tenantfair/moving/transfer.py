@@ -2,11 +2,11 @@
 
 A shipment takes three commits. The source freezes its runs and notes the shipment on the partition. The
 target inserts them, together with a receipt. The source deletes them. A tenant has one open shipment at a
-time. It is stored under the key "batch", which workers of 0.2.0 read and write too.
+time. It is stored under the key "batch".
 
 The runs of batches have shipments of their own, which list them as "members" instead of "runs". A shipment
-with serial keys has no "periodic_tasks", and one with `on_end` has no list there. So a version that would
-lose a batch, a key or an end cannot deliver them.
+with serial keys has no "periodic_tasks", and one with `on_end` has no list there. These forms are stored, so
+they must stay readable.
 """
 
 from __future__ import annotations

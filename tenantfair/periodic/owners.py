@@ -30,7 +30,6 @@ class _Stay(NamedTuple):
     is_recent: bool
     is_leaving: bool
     left_after: datetime | None
-    lacks_arrival: bool
 
     @property
     def is_settled(self) -> bool:
@@ -71,9 +70,6 @@ def split(using: str, mapped: Mapping[str, str | None], tick: datetime) -> tuple
         # The move may have been killed before it could do so.
         with without_waiting(database := Database(using)):
             database.execute("record_departure", {"scope_keys": leaving, "not_before": None})
-    if any(stay.lacks_arrival for stay in stays.values()):
-        with without_waiting(database := Database(using)):
-            database.execute("record_missing_arrivals")
     owners, doubtful = dict(mapped), {}
     for tenant in movable:
         if (stay := stays.get(tenant)) is None:

@@ -16,7 +16,7 @@ from tenantfair.db import Database
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy, WorkerStatus
 from tenantfair.policy.domain import DefaultPolicy, announce, describe, get_default
-from tenantfair.policy.queues import limits_drift, queues_drift, stored_turns, warn_of_old_workers
+from tenantfair.policy.queues import limits_drift, queues_drift
 from tenantfair.quantities import rate_columns
 
 _DIGESTS_KEPT: Final = 20
@@ -79,16 +79,10 @@ def has_new_rates(alias: str) -> bool:
     return has_new_default or bool(limits_drift(row, settings.queue_limits))
 
 
-def lacks_turns(alias: str, settings: Settings) -> bool:
-    """Return whether a queue has lost its turns, as it does when a process of 0.7.0 changes its limit."""
-    rows = Policy.objects.using(alias).filter(id=1) if settings.queue_turns else ()
-    return any(stored_turns(row) != settings.queue_turns for row in rows)
-
-
 def settings_digest(settings: Settings) -> str:
     """Return a short name for the values that the settings give to the policy."""
     values: list[object] = [settings.engine, settings.default_max_active_runs, _columns(settings)]
-    if settings.queue_limits:  # without any, the digest is the one that 0.3.0 computes
+    if settings.queue_limits:  # the last release must compute the same digest
         values.append(settings.queue_limits)
     if settings.queue_turns:
         values.append(settings.queue_turns)
@@ -118,7 +112,7 @@ def standing(alias: str, settings: Settings) -> Standing | None:
 
 def _synchronize(alias: str, settings: Settings, digest: str | None = None) -> SyncResult:
     cap = settings.default_max_active_runs if settings.engine == "tenant_fair" else None
-    schema.verify_unless_migrating(alias)
+    schema.verify(alias)
     database = Database(alias)
     stored = Policy.objects.using(alias).filter(id=1).first()
     if stored is not None and digest in (None, stored.settings_digest) and not _drift(stored, settings, cap):
@@ -143,8 +137,6 @@ def _synchronize(alias: str, settings: Settings, digest: str | None = None) -> S
         policy = get_default(using=alias)
         if policy.cap != locked.max_active:
             announce(Policy, using=alias, scope_key=None, cap=policy.cap, version=policy.version)
-    if "queue_limits" in drift and policy.queue_limits:
-        warn_of_old_workers(alias)
     return SyncResult(changed=True, switched=switched, adopted=adopted, policy=policy)
 
 

@@ -14,7 +14,7 @@ from tenantfair import audit, databases
 from tenantfair.conf import Settings, check_limited_name, is_queue_name, stored_queue_limit
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
-from tenantfair.models import Policy, WorkerStatus
+from tenantfair.models import Policy
 from tenantfair.policy.domain import OWN_TURNS, DefaultPolicy, QueueLimit, describe, edit_policy, get_default
 from tenantfair.policy.pause_ends import ACTOR
 from tenantfair.policy.tenants import UNCHANGED, Unchanged, pause_end
@@ -26,10 +26,6 @@ log = EventLog(logging.getLogger("tenantfair.policy"))
 
 # `tenantfair_is_repeated_pause` knows this name.
 _TASK_ACTOR: Final = "a task"
-OLD_WORKERS: Final = (
-    "Workers older than 0.4.0 are running: %d. They can start runs of a limited queue closer together than"
-    " its rate allows, and do not end a queue's pause. Upgrade them."
-)
 
 
 def limit_queue(
@@ -60,10 +56,7 @@ def limit_queue(
         limit = stored_queue_limit(**asdict(describe(row).queue_limits.get(name, QueueLimit())) | changes)
         return {"queue_limits": _with_turns(row.queue_limits | {name: limit}, stored_turns(row))}
 
-    written = edit_policy(columns, expected_version, using)
-    if name in written.queue_limits:
-        warn_of_old_workers(using)
-    return written
+    return edit_policy(columns, expected_version, using)
 
 
 def pause_queue(
@@ -151,19 +144,6 @@ def _with_turns(limits: dict[str, Any], names: Iterable[str]) -> dict[str, Any]:
     """Return `limits` with the mark `OWN_TURNS` on exactly these queues."""
     bare = {name: {key: limit[key] for key in limit.keys() - OWN_TURNS} for name, limit in limits.items()}
     return _without_empty(bare | {name: bare.get(name, {}) | OWN_TURNS for name in names})
-
-
-def count_old_workers(alias: str) -> int:
-    """Return how many live workers are older than queue limits; 0 if the role may not see the workers."""
-    if not Database(alias).value("may_read_workers"):
-        return 0
-    return WorkerStatus.objects.using(alias).live().filter(version__regex=r"^0\.[0-3]\.").count()
-
-
-def warn_of_old_workers(using: str | None) -> None:
-    """Log a warning if there are such workers."""
-    if count := max(map(count_old_workers, databases.aliases(using))):
-        log.warning("workers_too_old", OLD_WORKERS, count)
 
 
 def _without_empty(by_queue: dict[str, Any]) -> dict[str, Any]:

@@ -1,8 +1,8 @@
 """Loads the SQL that ships with the package. A file's name is unique across the folders.
 
-Migrations load `history/`, and nothing else does. In the other folders, `tenantfair_NAME.sql` defines today's
-function of that name, and any other file is a statement that Python runs. In a statement, `{{ name }}` stands
-for another file. The variant `NAME+` adds the parts in `{+ +}`, and `NAME++` also those in `{++ ++}`.
+`tenantfair_NAME.sql` defines the function of that name. `history/` has the steps of migrations, and any other
+file is a statement that Python runs. In a statement, `{{ name }}` stands for another file.
+The variant `NAME+` adds the parts in `{+ +}`, and `NAME++` also those in `{++ ++}`.
 This module imports nothing of the package, because migrations depend on it.
 """
 
@@ -31,6 +31,7 @@ _TEXTS = {
     for path in folder.iterdir()
     if path.name.endswith(".sql") and not path.name.startswith(".")
 }
+_HISTORY = {path.name.removesuffix(".sql") for path in (files(__name__) / "history").iterdir()}
 
 
 @cache
@@ -52,8 +53,12 @@ def statement(name: str) -> str:
 
 def function_files() -> list[str]:
     """Return the names of the files that define today's functions, triggers and types."""
-    # Their namesakes in `history/` end with a version, such as ".v1".
-    return sorted(name for name in _TEXTS if re.fullmatch(r"tenantfair_\w+", name))
+    return sorted(name for name in _TEXTS if name.startswith("tenantfair_"))
+
+
+def statement_files() -> list[str]:
+    """Return the names of the statements that Python runs."""
+    return sorted(_TEXTS.keys() - _HISTORY - {*function_files()})
 
 
 def is_packaged(text: str) -> bool:

@@ -6,7 +6,7 @@ import time
 from typing import Final
 
 from tenantfair.models.monitoring import SILENCE_LIMIT
-from tenantfair.policy.boot import adopt_settings, lacks_turns, standing
+from tenantfair.policy.boot import adopt_settings, standing
 from tenantfair.worker.config import WorkerConfig, worker_log
 
 # How long a running worker waits for one with newer settings to come back, before it writes its own.
@@ -43,9 +43,7 @@ class Limits:
             self._warn()
         elif found == "older" and time.monotonic() - since < _PATIENCE_SECONDS:
             self._alone_since = since
-        elif found in ("older", "newer") or (
-            found == "in_force" and lacks_turns(self._alias, self._settings)
-        ):
+        elif found in ("older", "newer"):
             adopt_settings(self._alias, self._settings)
             self._has_warned = False
             self._log.info("settings_restored", "The database's limits follow this worker's settings again")

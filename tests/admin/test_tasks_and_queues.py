@@ -174,14 +174,13 @@ def test_a_held_run_is_counted_on_its_tasks_page_and_explained_on_its_own(django
 
 def test_a_queues_limit_is_set_shown_and_removed(admin_client):
     url = f"{QUEUES}?limit=llm"
-    worker_status(version="0.3.0")
     for bad in ({"cap": "0"}, {"rate": "fast"}, {"burst": "2"}):
         assert admin_client.post(url, bad).context["form"].errors.keys() == bad.keys()
     assert policy.get_default().queue_limits == {}
 
     response = admin_client.post(url, {"cap": "20", "rate": "500 per minute"}, follow=True)
     assert table(response)["llm"]["limit"] == "Cap 20, Rate 500/m"
-    assert all(text in response.text for text in (url, "older than 0.4.0"))
+    assert url in response.text
     assert "admin" in AuditEntry.objects.latest("pk").actor
     assert 'value="500/m"' in admin_client.get(url).text
     admin_client.post(url, {"cap": ""})

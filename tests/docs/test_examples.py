@@ -116,11 +116,11 @@ class Page:
         for framework in frameworks.enabled().values():
             framework.ready()
 
-    def check_settings(self) -> None:
+    def check_settings(self, allowed=()) -> None:
         """What each block of settings says can work, each backend of TASKS and dotted path included."""
         for said in self.said:
             with override_settings(**said):
-                assert check_settings(None) == []
+                assert [each for each in check_settings(None) if each.id not in allowed] == []
                 for alias in said["TASKS"]:
                     assert list(task_backends[alias].check()) == []
                 path = said["TENANTFAIR"].get("TENANT_FROM_REQUEST")

@@ -34,7 +34,6 @@ from tenantfair.management import base
 from tenantfair.management.base import EXIT_INTERRUPTED
 from tenantfair.policy import Inspection
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED
-from tests.api.surface import MODULES, log_events
 from tests.support.docs_pages import (
     DOCS,
     INTERNALS,
@@ -48,6 +47,7 @@ from tests.support.docs_pages import (
     section,
     table,
 )
+from tests.support.public_api import MODULES, log_events
 
 pytestmark = pytest.mark.slow
 

@@ -161,13 +161,12 @@ def test_tables_without_triggers_and_functions_are_told_and_not_repaired() -> No
     """As `migrate --fake` or a restore without them leaves a database."""
     with scratch_alias(SCHEMA) as alias:
         migrate(alias, "0001")
-        finding, outdated = doctor.examine(alias).findings
+        (finding,) = doctor.examine(alias).findings
         with pytest.raises(SchemaMismatch):
             doctor.repair(alias)
 
     assert finding.id == "schema"
     assert "migration 0002_install is not applied" in finding.examples
-    assert (outdated.id, outdated.examples) == ("function_body", ("tenantfair_new_run_id",))
 
 
 def test_work_that_a_full_scope_holds_back_is_not_stalled(alias: str) -> None:

@@ -69,6 +69,12 @@ def running_site(
             process.kill()
 
 
+def install_release(release, alias, folder):
+    """Give `alias` the schema of a release, with that release's own code."""
+    with running_site("site_bare", folder / f"release {release}", release, default=alias) as call:
+        call("install")
+
+
 def without_additions(current, released):
     """Return `current` without the keys that `released` lacks, at any depth: a release may add fields."""
     if isinstance(current, dict) and isinstance(released, dict):

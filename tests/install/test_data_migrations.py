@@ -1,33 +1,27 @@
-"""A project's data migration can call us on the schema of an earlier release, also inside a transaction."""
+"""A project's data migration can call us on a new database, whichever of our migrations it depends on."""
 
 import inspect
 from datetime import timedelta
 from io import StringIO
 
 import pytest
-from django.apps import apps
 from django.core.management import call_command
 from django.db import connections, migrations, transaction
 from django.db.migrations.loader import MigrationLoader
 from django.db.models.functions import Now
 
-from tenantfair import leases, policy, runs
+from tenantfair import leases, policy, runs, schema
 from tenantfair.models import PeriodicTask, Run
-from tenantfair.models.added import AddedColumn
 from tenantfair.testing import drain, enqueued
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.snapshot import dump
-from tests.support.releases import LAST_MIGRATIONS, since
+from tests.support.releases import LAST_MIGRATIONS, LAST_RELEASE
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
 # These need a lease or no database, or have a twin that is called.
 NOT_CALLED = {"checkpoint", "finish", "heartbeat", "settle", "state_of", "await_", "restore_policy_row"}
-
-
-def last_migration(release):
-    return MigrationLoader(None).get_migration_by_prefix("tenantfair", LAST_MIGRATIONS[release])
 
 
 def call_every_function(_apps, editor):
@@ -37,6 +31,7 @@ def call_every_function(_apps, editor):
         called.add(function.__name__)
         return function(*args, using=using, **kwargs)
 
+    assert schema.pending_migrations(using) == schema.shipped_migrations()[-1:]
     call(policy.synchronize)
     new = runs.NewRun(task=echo, args=[1], tenant_id="a")
     (run_id,) = {call(runs.enqueue, echo, args=[1], tenant_id="a", unique_key="u") for _ in range(2)}
@@ -89,23 +84,22 @@ def enqueue(_apps, editor):
 
 
 def add_step(monkeypatch, release, function):
-    """Have `migrate` call `function` right after the release's last migration."""
-    load = MigrationLoader.build_graph
-    after = "tenantfair", last_migration(release).name
+    """Give an app, which is migrated before ours, a step that depends on the release's last migration."""
+    load = MigrationLoader.load_disk
+    name = next(name for name in schema.shipped_migrations() if name.startswith(LAST_MIGRATIONS[release]))
 
-    def build_graph(loader):
+    def load_disk(loader):
         load(loader)
-        step = migrations.Migration("0001_data", "shop")
+        step = loader.disk_migrations["shop", "0001_data"] = migrations.Migration("0001_data", "shop")
+        step.dependencies = [("tenantfair", name)]
         step.atomic, step.operations = False, [migrations.RunPython(function)]
-        loader.graph.add_node(("shop", step.name), step)
-        loader.graph.add_dependency(step, ("shop", step.name), after)
 
-    monkeypatch.setattr(MigrationLoader, "build_graph", build_graph)
+    monkeypatch.setattr(MigrationLoader, "load_disk", load_disk)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", since("0.4.0"))
-def test_the_public_functions_work_on_the_schema_of_a_release(
+@pytest.mark.parametrize("release", ["0.1.0", LAST_RELEASE])
+def test_the_public_functions_work_after_the_last_migration_of_a_release(
     monkeypatch, release, django_assert_num_queries
 ):
     add_step(monkeypatch, release, call_every_function)
@@ -115,15 +109,6 @@ def test_the_public_functions_work_on_the_schema_of_a_release(
         (outcome,) = drain(using=alias)
         with django_assert_num_queries(1, connection=connections[alias]):
             assert runs.get(outcome.lease.run_id, using=alias).args == ["kept"]
-
-
-def test_every_later_column_reads_as_null_until_it_exists():
-    older = MigrationLoader(None).project_state(("tenantfair", last_migration("0.4.0").name)).apps
-    for model in older.get_app_config("tenantfair").get_models():
-        known = {field.name for field in model._meta.fields}
-        fields = apps.get_model(model._meta.label)._meta.fields
-        marked = {field.name for field in fields if isinstance(field.get_col("table"), AddedColumn)}
-        assert {field.name for field in fields} - known == marked
 
 
 @pytest.mark.slow
@@ -139,7 +124,7 @@ def test_migrate_inside_a_transaction_gives_the_same_schema():
 
 @pytest.mark.slow
 def test_a_data_migration_may_enqueue_inside_that_transaction(monkeypatch):
-    add_step(monkeypatch, "0.4.0", enqueue)
+    add_step(monkeypatch, LAST_RELEASE, enqueue)
     with scratch_alias("tf_atomic") as alias:
         with transaction.atomic(alias):
             call_command("migrate", database=alias, verbosity=0)

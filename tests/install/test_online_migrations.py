@@ -1,15 +1,19 @@
-"""The migrations after 0.1.0 let enqueues go on, and can be run again after an interruption."""
+"""The migrations let enqueues go on, and can be run again after an interruption."""
 
+from contextlib import suppress
 from itertools import count
+from unittest.mock import patch
 
 import pytest
 from django.db import OperationalError, connections
 
 from tenantfair import claim, schema
+from tests.install.sites import install_release
 from tests.support.db.domains import migrate, scratch_alias
 from tests.support.db.rows import assert_exact, enqueue, in_background, result, sessions, until_blocked
 from tests.support.db.snapshot import SNAPSHOT, dump
 from tests.support.db.threads import until_someone_waits_for
+from tests.support.releases import LAST_RELEASE
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
@@ -23,15 +27,15 @@ RUNS_READ = """
 
 
 @pytest.fixture
-def alias():
-    """An alias with the schema of 0.1.0, in mode tenant_fair."""
+def release():
+    return "0.1.0"
+
+
+@pytest.fixture
+def alias(release, tmp_path):
+    """An alias with the schema of a release, in mode tenant_fair."""
     with scratch_alias(SCHEMA) as found:
-        migrate(found, "0002")
-        with connections[found].cursor() as cursor:
-            cursor.execute(
-                "UPDATE tenantfair_policy SET admission_mode = 'tenant_fair', max_active = 10,"
-                " configured_max_active = 10, policy_version = 1, initialized_at = now()"
-            )
+        install_release(release, found, tmp_path)
         yield found
 
 
@@ -108,8 +112,11 @@ def test_on_a_million_runs_only_index_builds_read_them_and_enqueues_commit_meanw
     assert_upgraded(alias, db, {"backlog", "in flight", *(f"during {number}" for number in range(25))})
 
 
-def test_a_members_run_that_commits_while_the_migration_waits_starts_under_repeatable_read(alias, session):
-    migrate(alias, "0012")
+@pytest.mark.parametrize("release", ["0.2.0", LAST_RELEASE])
+def test_a_members_run_that_commits_while_the_last_migration_waits_starts_under_repeatable_read(
+    alias, session
+):
+    migrate(alias, schema.shipped_migrations()[-2])
     db = session()
     for scope in ("parent", "in flight"):
         db.execute("INSERT INTO tenantfair_partition (scope_key, group_key) VALUES (%s, 'parent')", [scope])
@@ -121,52 +128,53 @@ def test_a_members_run_that_commits_while_the_migration_waits_starts_under_repea
     assert_upgraded(alias, db, {"in flight"})
 
 
-class Interrupted(Exception):
-    pass
+def migrate_with_kills(alias, meanwhile, spared=()):
+    """End the session of `migrate` once before each commit and each record, and return how often."""
+    connection, seen = connections[alias], set()
+
+    def kill(execute, sql, params, many, context):
+        is_record = sql.startswith('INSERT INTO "django_migrations"') and params[1] not in spared
+        step = sql, params[1] if is_record else None
+        if (
+            is_record or not (connection.in_atomic_block or sql.lstrip().startswith("SELECT"))
+        ) and step not in seen:
+            seen.add(step)
+            return execute("SELECT pg_terminate_backend(pg_backend_pid())", None, many, context)
+        return execute(sql, params, many, context)
+
+    # Django connects again as it leaves the transaction, which a test may not do by itself.
+    reconnect = patch.object(
+        connection, "ensure_connection", lambda: connection.connection or connection.connect()
+    )
+    for kills in count():
+        with suppress(OperationalError), reconnect, connection.execute_wrapper(kill):
+            migrate(alias)
+            return kills
+        assert len(seen) == kills + 1, "it has failed by itself"
+        connection.close()
+        connection.connect()
+        meanwhile()
 
 
-def interrupt_after(statements):
-    """Return a wrapper that fails after so many changes outside a transaction have committed."""
-    seen = count(1)
-
-    def wrapper(execute, sql, params, many, context):
-        answer = execute(sql, params, many, context)
-        is_a_step = not context["connection"].in_atomic_block and not sql.lstrip().startswith("SELECT")
-        if is_a_step and next(seen) == statements:
-            raise Interrupted
-        return answer
-
-    return wrapper
-
-
-def migrate_with_interruptions(alias, target):
-    """Interrupt a migration after its first step, then after its second, and so on; count the attempts."""
-    for attempt in count(1):
-        try:
-            with connections[alias].execute_wrapper(interrupt_after(attempt)):
-                migrate(alias, target)
-        except Interrupted:
-            continue
-        return attempt
-
-
-def test_a_migration_that_was_interrupted_after_any_step_can_be_run_again(alias, session):
+@pytest.mark.parametrize(("release", "fewest"), [("0.1.0", 50), (LAST_RELEASE, 2)])
+def test_a_migrate_that_is_killed_at_each_step_can_be_run_again_and_loses_no_enqueue(alias, session, fewest):
     db = session()
-    enqueue(db, "acme")
-    released = dump(alias)
 
-    forwards = {
-        target: migrate_with_interruptions(alias, target)
-        for target in ("0003", "0004", "0005", "0006", "0007")
-    }
-    assert min(forwards["0003"], forwards["0005"], forwards["0006"], forwards["0007"]) > 2
-    migrate(alias)
+    kills = migrate_with_kills(alias, lambda: enqueue(db, "acme"))
+
+    assert kills >= fewest
+    assert db.execute("SELECT unfinished_count FROM tenantfair_schedule").fetchall() == [(kills,)]
     assert_upgraded(alias, db, {"acme"})
 
-    migrate(alias, "0007")
-    for target in ("0006", "0005", "0004", "0003", "0002"):
-        migrate_with_interruptions(alias, target)
-    assert dump(alias).partition("-- ROW")[0] == released.partition("-- ROW")[0]
+
+def test_so_can_the_first_migrate_of_a_new_database():
+    with scratch_alias(SCHEMA) as alias:
+        # These are recorded in one transaction with the first.
+        spared = schema.shipped_migrations()[1:-1]
+        assert migrate_with_kills(alias, lambda: None, spared) >= 3
+
+        assert dump(alias) == SNAPSHOT.read_text()
+        assert schema.pending_migrations(alias) == []
 
 
 @pytest.mark.parametrize("index", ["run_lane", "partition_members", "partition_group", "run_unique_key"])

@@ -1,5 +1,7 @@
 """Roles that were granted their rights under 0.1.0 keep working, and a worker names the rights it lacks."""
 
+from unittest.mock import patch
+
 import pytest
 from django.db import ProgrammingError, connection, connections
 
@@ -9,6 +11,7 @@ from tenantfair.exceptions import ConfigurationError
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
 from tenantfair.worker.startup import preflight
+from tests.install.sites import install_release
 from tests.runs.batches.support import batch_of, named
 from tests.support.db.domains import migrate, scratch_alias
 from tests.support.tasks import add
@@ -45,12 +48,14 @@ def roles():
 
 
 @pytest.fixture
-def released(roles):
+def released(roles, tmp_path):
     """An alias with the schema of 0.1.0, installed by an owner that is no superuser."""
     with scratch_alias("tf_roles") as alias:
         execute(alias, "GRANT USAGE ON SCHEMA tf_roles TO PUBLIC; GRANT ALL ON SCHEMA tf_roles TO tf_owner")
         execute(alias, "SET ROLE tf_owner")
-        migrate(alias, "0002")
+        options = connections[alias].settings_dict["OPTIONS"]
+        with patch.dict(options, options=f"{options['options']} -c role=tf_owner"):
+            install_release("0.1.0", alias, tmp_path)
         yield alias
 
 
@@ -69,9 +74,9 @@ def test_roles_keep_working_after_the_upgrade(released):
     policy.synchronize(released)
     assert claim.sweep(using=released).lost == 0
     assert claim.due_work_exists(using=released)
-    passed = claim.claim_due(1, queues=["other"], using=released)
-    assert passed.call.inspections
-    assert passed.leases == []
+    # This writes the cursor of a set of queues.
+    (lease,) = claim.claim_due(1, queues=["default"], using=released).leases
+    runs.finish([runs.Released(lease, started=False)], using=released)
     assert [outcome.result for outcome in drain(using=released)] == [2]
     ended = {name: [] for name in ("claim_token", "run_id", "done", "total", "message", "detail", "ended")}
     Database(released).execute("progress_write", ended)

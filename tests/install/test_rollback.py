@@ -1,18 +1,16 @@
 """The last release starts and works on today's schema, so that the code alone can be rolled back."""
 
 import pytest
-from django.db import connection, connections, transaction
 from django.db.models.functions import Now
 
-from tenantfair import claim, policy, runs
-from tenantfair.models import Run
-from tenantfair.testing import drain
-from tests.install.sites import running_site, without_additions
+from tenantfair import policy
+from tenantfair.models import Run, WorkerStatus
+from tests.install.sites import around_each_commit, running_site, without_additions
 from tests.support.db.domains import migrate, scratch_alias
+from tests.support.db.rows import in_background
 from tests.support.db.snapshot import dump
-from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread, until_someone_waits_for
-from tests.support.releases import LAST_RELEASE, LAST_SITE
-from tests.support.tasks import echo
+from tests.support.releases import LAST_RELEASE, LAST_SITE, SITES
+from tests.support.worker_parts import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
@@ -75,7 +73,7 @@ def test_its_workers_serve_a_limited_queue_and_keep_its_limit(old, new, alias):
 
 
 def test_it_works_with_a_queue_that_has_its_own_turns(old, alias, settings):
-    settings.TENANTFAIR = {"DEFAULTS": "0.8", "QUEUE_TURNS": ["slow"]}
+    settings.TENANTFAIR = {"QUEUE_TURNS": ["slow"]}
     policy.synchronize(using=alias)
     rows = Run.objects.using(alias).filter(tenant_id="a")
     for queue in ["slow"] * 5 + ["default"]:
@@ -109,18 +107,6 @@ def test_its_workers_keep_the_order_of_a_serial_key(old, alias):
     old("succeed", "tenantfair_doctor")
 
 
-def test_a_data_migration_that_depends_on_the_last_release_can_still_enqueue(alias):
-    migrate(alias, "0015")
-    new = runs.NewRun(task=echo, tenant_id="a")
-
-    runs.enqueue(echo, tenant_id="a", using=alias)
-    runs.enqueue(echo, tenant_id="a", unique_key="u", using=alias)
-    runs.enqueue_many([new, new], using=alias)
-
-    migrate(alias)
-    assert len(drain(using=alias)) == 4
-
-
 def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, new):
     sent = old("populate")
 
@@ -129,24 +115,33 @@ def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, n
     new("succeed", "tenantfair_doctor")
 
 
-def test_a_poll_that_waits_for_the_reverse_of_a_migration_succeeds(alias):
-    migrate(alias)
-    policy.synchronize(using=alias)
-    Run.objects.using(alias).create(tenant_id="a", task_path="shop.task", wake_at=Now())
-    connection.ensure_connection()
+def test_it_works_at_every_step_of_the_upgrade_and_todays_code_finishes_its_work(tmp_path, alias):
+    with (
+        running_site(LAST_SITE, tmp_path / "old", LAST_RELEASE, default=alias) as old,
+        running_site(LAST_SITE, tmp_path / "new", None, default=alias) as new,
+    ):
+        old("install")
+        sent = old("populate")
+        assert new("manage", "tenantfair_worker --batch")[0] == 78
 
-    def check():
-        connections[alias].connect()
-        return claim.next_claim_in(using=alias)
+        with around_each_commit(alias, lambda: old("serve_requests")):
+            migrate(alias)
 
-    for target in ("0023", "0022", "0021", "0020", "0019", "0018", "0016", "0015", "0014", "0013"):
-        if target == "0016":
-            migrate(alias, "0017")  # drops an index concurrently, for which no poll waits
-        with transaction.atomic(alias):
-            migrate(alias, target)
-            poll = in_django_thread(check)
-            until_someone_waits_for(connections[alias].connection, connection.connection)
-        assert poll.result(LONGEST_WAIT_SECONDS) == 0
+        assert old("serve_requests") == ["queued", "queued", "open", "queued"]
+        new("finish", sent)
+
+
+def test_a_running_worker_of_an_older_release_stops_with_78(tmp_path, alias):
+    older = list(SITES)[-2]
+    with running_site(SITES[older], tmp_path / "older", older, default=alias) as site:
+        site("install")
+        worker = in_background(site, "manage", "tenantfair_worker")
+        until(WorkerStatus.objects.using(alias).exists, "the worker has started")
+
+        migrate(alias)
+
+        code, said = worker.result(timeout=120)
+        assert (code, "which this version does not have" in said) == (78, True), said
 
 
 def test_it_certifies_the_claims_of_its_workers(old):

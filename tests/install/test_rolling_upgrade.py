@@ -8,10 +8,10 @@ from django.db import connections
 from tests.install.sites import running_site
 from tests.support.db.domains import migrate, scratch_alias
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
+from tests.support.releases import LAST_RELEASE
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
-LAST_MIGRATION = "0010"
 LEDGER = """
 CREATE TABLE ledger (id serial, run_id uuid, began timestamptz DEFAULT clock_timestamp(), ended timestamptz);
 CREATE TABLE ticks (tenant text, tick timestamptz);
@@ -76,7 +76,7 @@ class Deployment:
 def deployment(tmp_path):
     with (
         scratch_alias("tf_rolling") as alias,
-        running_site("site_rolling", tmp_path / "old", "0.2.0", default=alias) as old,
+        running_site("site_rolling", tmp_path / "old", LAST_RELEASE, default=alias) as old,
         running_site("site_rolling", tmp_path / "new", None, default=alias) as new,
     ):
         old("install")
@@ -96,15 +96,13 @@ def test_no_run_is_lost_doubled_failed_or_stuck_and_caps_are_exact(deployment):
     # The upgrade begins.
     migrate(alias)
     deployment.let_work("old")
-    assert old("refuses_to_start")
     new("start_worker", "new")
     new("start_web")
     deployment.let_work("old", "new")
 
-    # It is rolled back, with runs of the new release in the backlog.
+    # The code is rolled back, with runs of the new release in the backlog.
     enqueued = new("stop", "web")
     assert new("stop", "worker") == 0
-    migrate(alias, LAST_MIGRATION)
     deployment.let_work("old")
     old("end_long")
     assert old("stop", "worker") == 0
@@ -113,7 +111,6 @@ def test_no_run_is_lost_doubled_failed_or_stuck_and_caps_are_exact(deployment):
     assert old("grave_findings") == []
 
     # The second upgrade goes to the end.
-    migrate(alias)
     new("start_worker", "new")
     deployment.let_work("restarted", "new")
     assert old("stop", "worker") == 0

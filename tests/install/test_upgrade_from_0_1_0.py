@@ -1,4 +1,4 @@
-"""A database of 0.1.0 migrates whole, forth and back, while a web process of 0.1.0 goes on using it."""
+"""A database of 0.1.0 migrates whole."""
 
 import json
 from collections import Counter
@@ -6,8 +6,8 @@ from collections import Counter
 import pytest
 from django.db import connections
 
-from tenantfair import claim, doctor, policy, runs, schema
-from tests.install.sites import around_each_commit, running_site
+from tenantfair import claim, doctor, policy, schema
+from tests.install.sites import running_site
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.snapshot import dump
 
@@ -68,23 +68,16 @@ def awake(alias):
     return {scope for (scope,) in query(alias, "SELECT scope_key FROM tenantfair_nudge")}
 
 
-def test_a_database_with_runs_in_every_state_migrates_forth_and_back_and_forth(old, alias):
+def test_a_database_with_runs_in_every_state_migrates_whole(old, alias):
     assert set(old("populate")) == STATES
-    released_objects, released_rows = objects(alias), rows(alias)
+    released_rows = rows(alias)
     with scratch_domain("tf_fresh") as fresh:
         fresh_objects = objects(fresh)
 
-    for _ in range(2):
-        migrate(alias)
-        assert objects(alias) == fresh_objects
-        assert rows(alias, like=released_rows) == released_rows
-        assert awake(alias) == {"queued", "ready", "expired", ""}
-
-        migrate(alias, "0002")
-        assert objects(alias) == released_objects
-        assert rows(alias) == released_rows
-
     migrate(alias)
+
+    assert objects(alias) == fresh_objects
+    assert rows(alias, like=released_rows) == released_rows
     assert schema.problems(alias) == []
     assert claim.sweep(using=alias).lost == 0
     of_the_runs = {"stalled", "claim_expired", "task_unknown"}
@@ -99,34 +92,3 @@ def test_a_database_with_runs_in_every_state_migrates_forth_and_back_and_forth(o
     assert awake(alias) == set()
     policy.put_override("full", 2, using=alias)
     assert [lease.tenant_id for lease in claim.claim_due(100, using=alias).leases] == ["full"]
-
-
-def test_the_released_claim_works_after_going_back(old, alias):
-    migrate(alias)
-    policy.configure("web", weight=3, parent="org", using=alias)
-    old("serve_requests")
-
-    migrate(alias, "0002")
-
-    assert old("drain") == [2]
-
-
-def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(old, alias):
-    enqueued = [old("serve_requests")]
-
-    with around_each_commit(alias, lambda: enqueued.append(old("serve_requests"))):
-        migrate(alias)
-    enqueued.append(old("serve_requests"))
-
-    assert len(enqueued) > 20
-    assert [str(lease.run_id) for lease in drained(alias)] == enqueued
-    assert old("results") == [2] * len(enqueued)
-    assert doctor.examine(alias).findings == ()
-
-
-def drained(alias):
-    """Complete the runs one by one. Their task exists only in the other process."""
-    # A claim can spend its whole scan budget on tenants that have no run left.
-    while (batch := claim.claim_due(1, using=alias)).leases or not batch.call.exhausted:
-        runs.finish([runs.Completed(lease, 2) for lease in batch.leases], using=alias)
-        yield from batch.leases

@@ -1,7 +1,4 @@
-"""Databases that 0.2.0 filled migrate whole, and processes of 0.2.0 go on using them.
-
-Some tests let later releases use the same features.
-"""
+"""Databases that a release has filled migrate whole, and processes of the last one go on using them."""
 
 import time
 from typing import get_args
@@ -14,7 +11,7 @@ from tenantfair.models import Run
 from tests.install.sites import around_each_commit, running_site, without_additions
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.snapshot import dump
-from tests.support.releases import LAST_MIGRATIONS, LAST_RELEASE, since
+from tests.support.releases import LAST_RELEASE, since
 from tests.support.worker_parts import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
@@ -46,9 +43,9 @@ def new(tmp_path, aliases):
         yield call
 
 
-def migrate_both(aliases, target=None):
+def migrate_both(aliases):
     for alias in aliases.values():
-        migrate(alias, target)
+        migrate(alias)
 
 
 def row_counts(alias):
@@ -69,12 +66,10 @@ def objects(alias):
 
 
 @also_later_releases
-def test_everything_that_was_stored_reads_the_same_after_the_upgrade_and_after_going_back(
-    old, new, aliases, release
-):
+def test_everything_that_was_stored_reads_the_same_after_the_upgrade(old, new, aliases, release):
     alias, began = aliases["default"], time.monotonic()
     raised = old("populate")
-    released, released_objects, released_counts = old("read_back"), objects(alias), row_counts(alias)
+    released, released_counts = old("read_back"), row_counts(alias)
     assert {run["state"] for run in released["default"]["runs"]} == set(get_args(runs.State))
     assert set(raised) <= {path for result in released["default"]["results"] for path, _ in result["errors"]}
     # Pending deltas exist only inside a transaction.
@@ -91,11 +86,6 @@ def test_everything_that_was_stored_reads_the_same_after_the_upgrade_and_after_g
     # No worker serves the due runs, so the test's own duration must not count as a stall.
     assert new("grave_findings", time.monotonic() - began) == []
     assert new("open_the_admin") == [200]
-
-    migrate_both(aliases, LAST_MIGRATIONS[release])
-
-    assert objects(alias) == released_objects
-    assert old("read_back") == released
 
 
 @also_later_releases
@@ -177,7 +167,7 @@ def hand_over(old, new, aliases):
     ]
 
 
-@also_later_releases
+@pytest.mark.parametrize("release", [LAST_RELEASE])
 def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(old, new, aliases):
     enqueued = old("serve_requests")
 
@@ -191,7 +181,7 @@ def test_a_released_web_process_works_at_every_step_of_the_upgrade_and_after_it(
     assert new("grave_findings") == []
 
 
-@also_later_releases
+@pytest.mark.parametrize("release", [LAST_RELEASE])
 def test_a_released_worker_that_is_running_goes_on_after_the_upgrade_also_with_batches(old, new, aliases):
     old("start_worker")
     assert old("run_on_that_worker") == 2
@@ -203,27 +193,3 @@ def test_a_released_worker_that_is_running_goes_on_after_the_upgrade_also_with_b
     completed = Run.objects.using(aliases["default"]).filter(status="completed")
     until(completed.filter(run_id=stages[-1]).exists, "the last stage has run")
     assert old("results", stages) == [1, 2, 3]
-
-
-def test_the_release_forwards_no_run_of_a_batch(old, new, aliases):
-    migrate_both(aliases)
-    ids = []
-    for step, error in ((None, "IntegrityError"), ("_deliver", "KeyError"), ("_delete", "KeyError")):
-        ids.append(new("leave_a_batch_behind", step))
-        assert old("forward") == error
-        assert new("forward") is None
-
-    assert new("work") == 0
-    assert [new("batch_results", each) for each in ids] == [[2, 3, 4]] * 3
-
-
-@pytest.mark.parametrize("release", ["0.5.0"])
-def test_the_release_forwards_no_run_without_its_on_end(old, new, aliases):
-    migrate_both(aliases)
-    for step, error in ((None, "IntegrityError"), ("_deliver", "TypeError"), ("_delete", "TypeError")):
-        new("leave_an_on_end_behind", step)
-        assert old("forward") == error
-        assert new("forward") is None
-
-    assert new("work") == 0
-    assert sorted(new("outcomes")["east"]["moved"]) == [6, 6, 6, 10, 10, 10]

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.install.sites import around_each_commit, running_site, without_additions
+from tests.install.sites import running_site, without_additions
 from tests.support.db.domains import migrate, scratch_alias
-from tests.support.releases import LAST_MIGRATIONS, SITES, since
+from tests.support.releases import SITES, since
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
@@ -27,11 +27,5 @@ def test_open_batches_chords_and_held_runs_read_the_same_and_a_new_worker_finish
         assert without_additions(new("read_back"), released) == released
         assert new("open_the_admin") == [200]
 
-        migrate(alias, LAST_MIGRATIONS[release])
-        assert old("read_back") == released
-
-        with around_each_commit(alias, lambda: old("serve_requests")):
-            migrate(alias)
-        old("serve_requests")
         new("finish", sent)
         new("succeed", "tenantfair_doctor")

@@ -9,7 +9,6 @@ from django.utils import timezone
 
 from tenantfair import claim, policy
 from tenantfair.models import Partition, Policy, Run
-from tests.support.factories import worker_status
 
 pytestmark = pytest.mark.django_db
 
@@ -127,10 +126,8 @@ def test_inspect_shows_what_holds_a_tenant_back():
 
 
 def test_a_queue_is_limited_and_paused_for_a_time():
-    worker_status(version="0.3.0")
-    out, err = run("limit default --cap 2 --rate 5/s --burst 3")
+    out, _ = run("limit default --cap 2 --rate 5/s --burst 3")
     assert "cap 2, rate 5/s, burst 3" in out
-    assert "older than 0.4.0" in err
     out, _ = run("limit default --reset rate --format json")
     assert json.loads(out)["queue_limits"] == {"default": {"cap": 2, "rate": None, "burst": None}}
     assert "resumes at" in run("pause --queue default --for 30s")[0]

@@ -11,7 +11,6 @@ from tenantfair.db import Database
 from tenantfair.policy import pause_ends
 from tests.moving.support import BOTH, Killed, move, partition
 from tests.moving.test_roles import acting_as
-from tests.support.db.domains import migrate
 from tests.support.db.many_databases import EAST
 
 END = timezone.now() + timedelta(days=30)
@@ -106,15 +105,5 @@ def test_a_move_that_knows_no_end_drops_the_one_on_the_target():
     move(hold_only=True)
 
     Database(EAST).raw("UPDATE tenantfair_partition SET moving_from = 'default', moved_to = NULL")
-
-    assert pause_on(EAST) == (True, None)
-
-
-@pytest.mark.slow
-def test_the_way_back_keeps_the_pause_without_its_end():
-    move()
-
-    migrate(EAST, "0010")
-    migrate(EAST)
 
     assert pause_on(EAST) == (True, None)

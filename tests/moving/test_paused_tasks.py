@@ -1,14 +1,12 @@
 """The runs of a paused task move with their tenant, and none is left aside by a resume or a downgrade."""
 
 import pytest
-from django.db import connections
 
 from tenantfair import policy
 from tenantfair.testing import drain
 from tests.moving.support import BOTH, ECHO, enqueue, ids_on, move, move_until
 from tests.periodic.support import HERE, REPORT, daily
 from tests.support.admin_pages import person
-from tests.support.db.domains import migrate, scratch_domain
 from tests.support.db.many_databases import PLACED
 from tests.support.factories import LONG_AGO
 
@@ -33,19 +31,6 @@ def test_a_resume_around_a_move_loses_no_run(east, resumed):
     PLACED["acme"] = east
 
     assert [outcome.lease.run_id for outcome in drain()] == [earlier, later]
-
-
-@pytest.mark.slow
-def test_the_way_back_to_0_2_0_gives_the_runs_their_due_times(transactional_db):
-    with scratch_domain("way_back") as alias, connections[alias].cursor() as cursor:
-        policy.synchronize(using=alias)
-        enqueue(using=alias, args=[1], run_after=LONG_AGO)
-        policy.pause_task(ECHO, using=alias)
-        assert cursor.execute("SELECT wake_at FROM tenantfair_run").fetchone() != (LONG_AGO,)
-
-        migrate(alias, "0010")
-
-        assert cursor.execute("SELECT wake_at FROM tenantfair_run").fetchone() == (LONG_AGO,)
 
 
 def test_the_admin_shows_pauses_and_runs_on_the_database_that_its_address_names(east, settings):

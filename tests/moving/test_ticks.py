@@ -7,6 +7,7 @@ from datetime import timedelta
 import pytest
 from django.db import connections
 from django.db.backends.signals import connection_created
+from django.db.migrations.loader import MigrationLoader
 
 from tenantfair.claim import claim_due
 from tenantfair.db import Database
@@ -15,7 +16,6 @@ from tenantfair.periodic import fire_due
 from tenantfair.worker import Worker
 from tests.moving.support import BOTH, ECHO, Killed, enqueue, forward, killed_at, move, periodic
 from tests.periodic.support import HERE, LISTED, at
-from tests.support.db.domains import migrate
 from tests.support.db.many_databases import EAST, PLACED, down
 from tests.support.worker_parts import GATES, running, until
 
@@ -152,33 +152,17 @@ def test_a_busy_tenant_needs_its_old_database_no_longer_after_the_move(tenants, 
     assert ticks_of(tenant) == [tick]
 
 
-def move_as_0_2_0(tenant):
-    """Move a tenant, and leave out the time of its arrival."""
-    move(tenant)
-    Database(EAST).raw("UPDATE tenantfair_partition SET move_state = move_state - 'arrived_at'")
-
-
 def test_the_migration_records_the_arrival_of_a_tenant_that_0_2_0_has_moved(tenants):
-    move_as_0_2_0(tenant := next(tenants))
-    migrate(EAST, "0012")
-    migrate(EAST)
+    move(tenant := next(tenants))
+    Database(EAST).raw("UPDATE tenantfair_partition SET move_state = move_state - 'arrived_at'")
+    with connections[EAST].schema_editor() as editor:
+        loader, key = MigrationLoader(None, replace_migrations=False), ("tenantfair", "0013_functions")
+        loader.get_migration(*key).apply(loader.project_state(key), editor)
     tick = next_tick() + timedelta(minutes=1)
     assert claim_due(1, using=EAST, now=tick).leases
     with down("default"):
         fire(EAST, tick, tenant, EAST)
     assert ticks_of(tenant) == [tick]
-
-
-def test_a_tick_records_the_arrival_of_a_tenant_that_0_2_0_moves_after_the_migration(tenants):
-    move_as_0_2_0(tenant := next(tenants))
-    fire(EAST, first := next_tick(), tenant, EAST)
-    tick = first + timedelta(minutes=1)
-    assert claim_due(1, using=EAST, now=tick).leases
-    with down("default"):
-        fire(EAST, tick, tenant, EAST)
-    for each in (first, tick):
-        fire("default", each, tenant, "default")
-    assert ticks_of(tenant) == [first, tick]
 
 
 def test_a_row_fires_where_its_tenant_is_whatever_the_map_says(east):

@@ -83,15 +83,6 @@ def test_a_change_at_run_time_lasts_until_that_queues_setting_changes(settings):
     assert start() == {"c": 9}
 
 
-@pytest.mark.parametrize(("version", "warnings"), [("0.3.0", 2), ("0.4.0", 0), ("0.10.0", 0), ("0.30.0", 0)])
-def test_setting_a_limit_warns_of_old_workers(settings, caplog, version, warnings):
-    worker_status(version=version)
-    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_LIMITS": {"q": {"cap": 1}}}
-    policy.synchronize()
-    policy.limit_queue("q", cap=2)
-    assert caplog.text.count("older than 0.4.0") == warnings
-
-
 def test_drain_keeps_the_limit_in_a_project_without_tenants(settings):
     settings.TENANTFAIR = {
         "TENANT_MODE": "single",

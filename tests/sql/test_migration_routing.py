@@ -13,6 +13,8 @@ from tenantfair import schema
 
 pytestmark = pytest.mark.django_db
 
+ALL = "0000_all_fits_0029"
+
 
 class RefusingRouter:
     def allow_migrate(self, db: str, app_label: str, **hints: object) -> bool:
@@ -21,14 +23,19 @@ class RefusingRouter:
 
 def run_migration(name: str, direction: str) -> list[str]:
     """Call `apply` or `unapply` in the test's transaction, and return the statements that it would run."""
-    loader, key = MigrationLoader(None), ("tenantfair", name)
+    loader, key = MigrationLoader(None, replace_migrations=False), ("tenantfair", name)
     with connection.schema_editor(collect_sql=True, atomic=False) as editor:
         getattr(loader.graph.nodes[key], direction)(loader.project_state(key, at_end=False), editor)
     return editor.collected_sql
 
 
-@pytest.mark.parametrize("direction", ["apply", "unapply"])
-@pytest.mark.parametrize("name", schema.shipped_migrations())
+@pytest.mark.parametrize(
+    ("name", "direction"),
+    [
+        *((name, "apply") for name in (ALL, *schema.shipped_migrations())),
+        *((name, "unapply") for name in (ALL, schema.shipped_migrations()[-1])),
+    ],
+)
 def test_a_refused_migration_runs_no_statement(settings, name: str, direction: str) -> None:
     settings.DATABASE_ROUTERS = [RefusingRouter()]
 

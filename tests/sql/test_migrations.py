@@ -1,22 +1,19 @@
-"""Installing, going back, going forward again, in any schema; and the files that migrations install."""
+"""Installing and removing the app, in any schema."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from importlib import import_module
-from pathlib import Path
 from threading import Barrier
 from typing import Any
 
-import psycopg
 import pytest
 from django.core.management import call_command
 from django.db import ProgrammingError, connections
-from django.db.migrations.operations import RunSQL
+from django.db.migrations.exceptions import IrreversibleError
 
-from tenantfair import policy, schema, sql
+from tenantfair import policy, schema
+from tenantfair.claim import claim_due
 from tenantfair.models import Partition, Policy, Run, Schedule
 from tests.support.db.domains import migrate, scratch_alias, scratch_domain
 from tests.support.db.rows import connect, enqueue, in_background, result
@@ -76,25 +73,6 @@ def test_two_installs_are_equal_whatever_their_schemas_are_called(empty: str) ->
 
 @pytest.mark.slow
 @database
-def test_triggers_removed_and_installed_again_count_what_changed_meanwhile(empty: str) -> None:
-    migrate(empty)
-    insert = "INSERT INTO tenantfair_run (tenant_id, task_path, wake_at) VALUES ('%s', 'x.y', now())"
-    query(empty, insert % "oldest")
-    query(empty, insert % "old")
-    migrate(empty, "0001")
-    query(empty, insert % "old")
-    query(empty, insert % "new")
-
-    migrate(empty)
-
-    ring = "SELECT scope_key, ring_position, unfinished_count FROM tenantfair_schedule ORDER BY ring_position"
-    assert query(empty, ring) == [("oldest", 1, 1), ("old", 2, 2), ("new", 3, 1)]
-    query(empty, insert % "later")
-    assert query(empty, ring)[3] == ("later", 4, 1)
-
-
-@pytest.mark.slow
-@database
 def test_back_to_zero_leaves_nothing_and_forward_again_is_a_fresh_install(empty: str) -> None:
     migrate(empty)
     Run.objects.using(empty).create(tenant_id="acme", task_path="t.t", wake_at=PAST)
@@ -105,22 +83,6 @@ def test_back_to_zero_leaves_nothing_and_forward_again_is_a_fresh_install(empty:
 
     migrate(empty)
     assert dump(empty) == before
-
-
-@pytest.mark.slow
-@database
-def test_back_to_the_tables_alone_keeps_the_runs(empty: str) -> None:
-    migrate(empty)
-    Run.objects.using(empty).create(tenant_id="acme", task_path="t.t", wake_at=PAST)
-
-    migrate(empty, "0001")
-
-    assert Run.objects.using(empty).count() == 1
-    assert {name for name in objects_of(empty) if name.startswith("function")} == {
-        "function tenantfair_new_run_id",
-        "function tenantfair_policy_shape",
-        "function tenantfair_run_shape",
-    }
 
 
 @pytest.mark.slow
@@ -221,81 +183,16 @@ def test_the_models_need_no_further_migration() -> None:
     call_command("makemigrations", "tenantfair", check=True, dry_run=True, verbosity=0)
 
 
-def run_sql_operations() -> Iterator[tuple[str, RunSQL]]:
-    for name in schema.shipped_migrations():
-        for operation in import_module(f"tenantfair.migrations.{name}").Migration.operations:
-            if isinstance(operation, RunSQL):
-                yield name, operation
-
-
-def sql_files() -> set[str]:
-    return {path.stem for path in Path(sql.__file__).parent.rglob("*.sql")}
-
-
-def is_versioned(name: str) -> bool:
-    return re.fullmatch(r"\w+\.v[0-9]+", name) is not None
-
-
-def is_reverse(name: str) -> bool:
-    return name.endswith(".reverse")
-
-
-def test_every_versioned_file_is_installed_by_exactly_one_migration() -> None:
-    installed = "".join(str(operation.sql) for _, operation in run_sql_operations())
-
-    for name in filter(is_versioned, sql_files()):
-        assert installed.count(sql.install(name)) == 1, name
-
-
-def test_every_reverse_file_takes_back_the_file_it_is_named_for() -> None:
-    pairs = {str(operation.sql): str(operation.reverse_sql) for _, operation in run_sql_operations()}
-
-    for name in filter(is_reverse, sql_files()):
-        reverse = pairs[sql.install(name.removesuffix(".reverse"))]
-        assert reverse.endswith((sql.load(name), sql.install(name))), name
-
-
-def test_every_statement_of_a_migration_can_be_taken_back() -> None:
-    leave_no_object = [sql.load(name) for name in ("lock_domain", "lock_beside_workers", "park_all")]
-    # Storage options and grants go with their table.
-    leave_no_object += [sql.install(f"tenantfair_{name}_table.v1") for name in ("batch", "progress")]
-    leave_no_object.append(sql.install("grant_new_tables"))
-
-    for name, operation in run_sql_operations():
-        assert operation.reversible, name
-        assert operation.reverse_sql is not RunSQL.noop or operation.sql in leave_no_object, name
-
-
-def test_functions_replace_and_never_drop() -> None:
-    for name in filter(is_versioned, sql_files()):
-        text = sql.load(name)
-        assert "DROP " not in text, name
-        assert not re.search(r"CREATE FUNCTION|CREATE TRIGGER", text), name
-
-
-@database
-def test_installing_the_triggers_waits_for_an_insert_in_flight(empty: str) -> None:
-    """Triggers come under a lock that writers conflict with, so no row slips past them."""
-    migrate(empty, "0001")
-    path = "-c search_path=tf_mig"
-    with connect(options=path) as writer, connect(options=f"{path} -c lock_timeout=50ms") as migrating:
-        writer.execute("BEGIN")
-        enqueue(writer, "acme")
-        with pytest.raises(psycopg.errors.LockNotAvailable):
-            migrating.execute(sql.install("tenantfair_run_unfinished.v1"))
-
-
 @pytest.mark.slow
 @database
-def test_installing_again_counts_what_was_in_flight(empty: str) -> None:
+def test_runs_that_were_stored_before_the_triggers_are_counted_even_in_flight(empty: str) -> None:
     """Writers are waited for first: no run is too late for the count and too early for a trigger."""
 
     def forwards() -> None:
         connections[empty].connect()
         migrate(empty)
 
-    migrate(empty)
-    migrate(empty, "0001")
+    migrate(empty, "0029")
     with connect(options="-c search_path=tf_mig") as writer, connect() as observer:
         writer.execute("BEGIN")
         enqueue(writer, "late")
@@ -305,3 +202,19 @@ def test_installing_again_counts_what_was_in_flight(empty: str) -> None:
         migrating.result(timeout=30)
 
     assert query(empty, "SELECT scope_key, unfinished_count FROM tenantfair_schedule") == [("late", 1)]
+    policy.synchronize(empty)
+    assert [lease.tenant_id for lease in claim_due(1, using=empty).leases] == ["late"]
+
+
+@pytest.mark.slow
+@database
+def test_the_way_back_to_an_earlier_release_is_refused_and_changes_no_object(empty):
+    migrate(empty)
+    before = dump(empty)
+
+    with pytest.raises(IrreversibleError, match="cannot be migrated to an earlier release"):
+        migrate(empty, "0026")
+
+    assert (dump(empty), schema.problems(empty)) == (before, [])
+    migrate(empty)
+    assert schema.pending_migrations(empty) == []

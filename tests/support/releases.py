@@ -34,6 +34,8 @@ LAST_MIGRATIONS = {
     "0.9.1": "0026",
     "0.10.0": "0029",
 }
+# The digest of the SQL that each released migration has installed. `tests/sql/test_definitions.py` prints it.
+FUNCTIONS_BY_MIGRATION = {}
 # The project of each in tests/install/released.
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}
 LAST_RELEASE = list(COMMITS)[-1]

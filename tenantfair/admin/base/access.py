@@ -39,7 +39,7 @@ def acting_user(request: HttpRequest) -> AbstractContextManager[None]:
 def unless_denied(using: str) -> Iterator[None]:
     """Skip the rest of the block if the database role lacks a privilege.
 
-    A role that was set up for 0.1.0 may have no privileges on the tables that were added since.
+    A role that may read the runs and the tenants need not have privileges on the other tables.
     """
     try:
         with transaction.atomic(using=using):

@@ -60,7 +60,7 @@ def _is_dots(text: str) -> bool:
 
 
 # The values of the parameter `state` that differ from the words on the pages. In a URL, `failed` is a single
-# state, as it was in 0.1.0.
+# state.
 _STATE_PARAMETERS: Final = {"running": "claimed", "failed": "failed_or_poisoned", "failed_only": "failed"}
 
 

@@ -13,7 +13,6 @@ from django.db.models import Model
 from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext as _
 
-from tenantfair.admin.base.columns import Columns
 from tenantfair.admin.base.databases import ModelAdmin
 from tenantfair.conf import get_settings
 
@@ -56,7 +55,7 @@ class TenancyMixin(ModelAdmin[M]):
 
     def get_list_display(self, request: HttpRequest) -> Any:
         columns = super().get_list_display(request)
-        return columns if has_tenants() else Columns(_shown(columns))
+        return columns if has_tenants() else list(_shown(columns))
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
         changelist: Any = super().get_changelist_instance(request)

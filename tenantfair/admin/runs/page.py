@@ -19,7 +19,6 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair import frameworks
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.columns import Columns
 from tenantfair.admin.base.databases import on_others
 from tenantfair.admin.base.links import Links, shown_tenant, to_scope_key
 from tenantfair.admin.base.markup import (
@@ -91,7 +90,7 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
 
     def get_list_display(self, request: HttpRequest) -> Any:
         hidden = () if self.has_payload_permission(request) else ("arguments",)
-        return Columns(column for column in super().get_list_display(request) if column not in hidden)
+        return [column for column in super().get_list_display(request) if column not in hidden]
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[RunChangeList]:
         return RunChangeList

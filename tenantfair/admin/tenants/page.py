@@ -18,7 +18,6 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.columns import Columns
 from tenantfair.admin.base.counts import DEPTH
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import typed_tenant
@@ -149,7 +148,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     def get_list_display(self, request: HttpRequest) -> Any:
         columns, rows = super().get_list_display(request), names.tenant_rows()
         # At the end, because a URL names the sorted column by its position.
-        return Columns([*columns, "row_link"]) if rows and rows.is_registered else columns
+        return [*columns, "row_link"] if rows and rows.is_registered else columns
 
     def tenant_to_add(self, request: HttpRequest) -> str | None:
         return "" if request.POST.get("tenantless") else super().tenant_to_add(request) or None
@@ -165,7 +164,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         ]
 
     def overview_view(self, request: HttpRequest) -> HttpResponse:
-        """Show the dashboard at the URL that the overview had in 0.1.0."""
+        """Show the dashboard, also on an admin site that has registered only the tenants."""
         if not self.has_view_or_change_permission(request):
             raise PermissionDenied
         return render_dashboard(self, request)

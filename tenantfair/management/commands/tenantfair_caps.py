@@ -41,7 +41,6 @@ from tenantfair.management.values import age, integer
 from tenantfair.models import Partition
 from tenantfair.policy import DefaultPolicy, Override, TenantOptions
 from tenantfair.policy.options import CONFIGURABLE, CONFIGURED, UNLIMITED, UNLIMITED_TEXT, options_of
-from tenantfair.policy.queues import OLD_WORKERS, count_old_workers
 from tenantfair.policy.similar import is_known
 
 _FLAGS: Final = {option.name: option.flag for option in CONFIGURABLE}
@@ -149,8 +148,6 @@ class Command(DomainCommand):
         default = policy.limit_queue(queue, expected_version=expected, using=alias, **changes)
         if problem := queue_problem(queue):
             self.warn(f"Warning: {problem}")
-        if queue in default.queue_limits and (count := count_old_workers(alias)):
-            self.warn(f"Warning: {OLD_WORKERS % count}")
         lines = [f"version {default.version}", *domain_lines(default)]
         return Answer("\n".join(lines), _domain_document(default))
 

@@ -8,7 +8,6 @@ from datetime import datetime, timedelta
 from typing import Final, Literal, get_args
 
 from tenantfair.core import values
-from tenantfair.core.pickling import loading_older_pickles
 from tenantfair.core.reasons import WaitsFor
 from tenantfair.exceptions import InvalidOption, InvalidRun
 from tenantfair.monitoring.loads import Wait
@@ -155,7 +154,6 @@ class Thresholds:
         return getattr(self, duration) is not getattr(Thresholds(), duration)
 
 
-@loading_older_pickles
 @dataclass(frozen=True, slots=True)
 class Problem:
     """One finding. `value` and `threshold` are seconds for a wait or an age, and otherwise counts."""

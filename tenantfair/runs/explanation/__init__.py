@@ -16,7 +16,6 @@ from django.utils.translation import ngettext
 
 from tenantfair.conf import get_settings
 from tenantfair.core.display import printable, quoted
-from tenantfair.core.pickling import loading_older_pickles
 from tenantfair.core.reasons import (
     BATCH_ENDS,
     LOCK_ADVICE,
@@ -32,7 +31,6 @@ from tenantfair.runs.outcomes import SCHEMA_ERROR_CLASS
 from tenantfair.runs.successors.serial_keys import BEHIND_LIMIT
 
 
-@loading_older_pickles
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Explanation:
     """Why a run does not start: the one asked for, a batch's member or a tenant's longest-waiting run.

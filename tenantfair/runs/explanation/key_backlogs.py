@@ -6,7 +6,7 @@ from collections import defaultdict
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from tenantfair.db import Database, migrating
+from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only, without_sorts
 from tenantfair.policy.inspection import COUNT_LIMIT
 
@@ -26,7 +26,7 @@ class KeyBacklog(NamedTuple):
 def read_key_backlogs(database: Database, scope_keys: list[str]) -> defaultdict[str, list[KeyBacklog]]:
     """Return the backlogs of the given tenants, by tenant."""
     found = defaultdict(list)
-    if scope_keys and not migrating.lacks_column(database.alias, "tenantfair_run", "serial_key"):
+    if scope_keys:
         params = {"scope_keys": scope_keys, "runs": RUNS, "least": COUNT_LIMIT}
         with index_scans_only(database.alias), without_sorts(database.alias):
             for scope_key, *backlog in database.rows("key_backlogs", params):

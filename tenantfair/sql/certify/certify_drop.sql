@@ -7,16 +7,3 @@ FROM pg_class WHERE oid = to_regclass('tenantfair_run');
 DROP FUNCTION IF EXISTS tenantfair_certify_note(), tenantfair_certify_state(uuid, timestamptz);
 DROP TABLE IF EXISTS tenantfair_certify_journal;
 DROP SEQUENCE IF EXISTS tenantfair_certify_rows, tenantfair_certify_calls, tenantfair_certify_lost;
-
--- Objects that a killed recording of version 0.1.0 may have left.
-DROP FUNCTION IF EXISTS
-    tenantfair_certify_inserted(),
-    tenantfair_certify_updated(),
-    tenantfair_certify_deleted(),
-    tenantfair_certify_epochs(),
-    tenantfair_certify_cap(),
-    tenantfair_certify_ring(),
-    tenantfair_certify_policy(),
-    tenantfair_certify_lose(),
-    tenantfair_certify_state(text, timestamptz, uuid, timestamptz);
-DROP SEQUENCE IF EXISTS tenantfair_certify_steps;

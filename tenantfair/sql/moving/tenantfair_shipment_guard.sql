@@ -1,6 +1,5 @@
--- Keeps a process of an earlier version from moving runs without the columns that it does not know. Their batch would
--- never end, or they would wait for their serial key for ever, or their ends would be lost. moving/transfer.py writes
--- the shipments of such runs in forms that those versions cannot deliver either.
+-- Refuses to move runs without their batch, their serial key or their end. Only releases before 0.6.0 would try that.
+-- 0.10.0 does not start without it, so the next release can drop it.
 CREATE OR REPLACE FUNCTION tenantfair_shipment_guard()
     RETURNS trigger
     LANGUAGE plpgsql

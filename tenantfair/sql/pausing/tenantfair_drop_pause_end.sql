@@ -1,7 +1,7 @@
 -- The end of a tenant's pause, in `paused_until`. A claim neither reads it nor fires this trigger.
 
 -- An end belongs to one pause. So a pause, a resume or a move's hold drops the end, unless it writes another. This also
--- holds for raw SQL and for processes of 0.2.0, which do not know the column.
+-- holds for raw SQL too.
 CREATE OR REPLACE FUNCTION tenantfair_drop_pause_end()
     RETURNS trigger
     LANGUAGE plpgsql

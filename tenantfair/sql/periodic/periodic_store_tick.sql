@@ -1,5 +1,4 @@
--- Records a piece of a tick in a locked row. The tick counts as taken from its first piece on, so that a worker
--- of 0.2.0, which knows no pieces, does not fire it again.
+-- Records a piece of a tick in a locked row. The tick counts as taken from its first piece on.
 UPDATE tenantfair_periodictick
 SET last_tick_at = greatest(last_tick_at, %(tick)s),
     progress = %(progress)s::jsonb,

@@ -1,5 +1,5 @@
 -- Refuses limits of queues that a claim could not read, and drops the end of a pause that is over. This also holds for
--- raw SQL and for processes of 0.3.0. No tenant needs a nudge, because a queue's limit parks none.
+-- raw SQL too. No tenant needs a nudge, because a queue's limit parks none.
 CREATE OR REPLACE FUNCTION tenantfair_queues_changed()
     RETURNS trigger
     LANGUAGE plpgsql

@@ -1,6 +1,6 @@
 -- Gives each noted key that has no holder to its oldest run. The fold calls it with the tenants' counts locked, so of
 -- two commits about one key the later sees the earlier. Returns the tenant and the queue of each run that it makes due,
--- as the text of an array, because earlier releases check the type of the result.
+-- as the text of an array, because 0.10.0 checks the type of the result.
 CREATE OR REPLACE FUNCTION tenantfair_pass_keys(p_notes tenantfair_pending[])
     RETURNS SETOF text
     LANGUAGE plpgsql

@@ -1,5 +1,4 @@
--- Calls tenantfair_follow_up_on with the next enqueues after the id p_after, for workers up to 0.5.0. Returns the last
--- id that it has passed, or null at the end, and the number of new runs.
+-- Nothing calls this function. 0.10.0 does not start without it, so the next release can drop it.
 CREATE OR REPLACE FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
     LANGUAGE plpgsql
     SECURITY DEFINER

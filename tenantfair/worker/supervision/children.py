@@ -99,10 +99,8 @@ class Work(Role):
     supervisor_pid: int
     began_at: float
     folder: str | None
-    # The descriptor of the command's `ReserveBoard`. A supervisor of 0.5.0 has none.
+    # The descriptor of the command's `ReserveBoard`.
     board: int | None = None
-    # Whether `Report.awaits_others` gets an answer. A supervisor of 0.6.0 gives none.
-    may_await_others: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -437,7 +437,6 @@ class Supervisor:
             began_at=self._began_at,
             folder=self._program.folder,
             board=self._board.fileno() if self._board else None,
-            may_await_others=True,
         )
 
     def _back_off(self, slot: _Slot, reason: str) -> None:

@@ -89,8 +89,7 @@ class WorkerProcess:
             _collect_less_often(worker.config.concurrency)
         if isinstance(role := self.role, Work):
             worker.lifecycle = Lifecycle(role.number == 1, role.phase, lambda: self.is_to_be_replaced)
-            if role.may_await_others:
-                worker.lifecycle.await_others = partial(self._await_others, worker)
+            worker.lifecycle.await_others = partial(self._await_others, worker)
             worker.tables = _report_of(worker).tables(role.tables)
             program = Program(command_line(), self._environment, role.folder or os.getcwd())
             worker.isolate_with(Launcher(program, preload=role.options["preload"]))

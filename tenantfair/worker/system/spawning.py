@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from multiprocessing import Pipe
@@ -16,13 +15,11 @@ from multiprocessing.connection import Connection
 from typing import Any, Final, NamedTuple
 
 from tenantfair.process_kinds import VARIABLE, Kind
-from tenantfair.worker.system.exit_codes import EXIT_NO_SCRIPT
 
 LOADED_BESIDE: Final = (
     "It loads the project beside the worker. If the project opens a port or takes a lock while it loads, skip"
     ' that where tenantfair.process_kind() is "task" or "settler"'
 )
-_EARLIER_VARIABLES: Final = ("TENANTFAIR_SUPERVISOR", "TENANTFAIR_LAUNCHER")
 
 
 class Program(NamedTuple):
@@ -60,9 +57,6 @@ class Program(NamedTuple):
 
 def receive_role() -> tuple[object, Connection[Any, Any]] | None:
     """Return this process's role and the connection to its parent, if `Program.spawn()` has started it."""
-    if any(name in os.environ for name in _EARLIER_VARIABLES):
-        sys.stderr.write("Another version of tenantfair has been installed; restart the worker.\n")
-        raise SystemExit(EXIT_NO_SCRIPT)
     if (value := os.environ.pop(VARIABLE, None)) is None:
         return None
     parent = inherit(int(value.split(":")[1]))

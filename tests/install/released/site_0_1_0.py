@@ -4,26 +4,16 @@ from datetime import timedelta
 
 import serving
 
-serving.configure(__name__)
+serving.configure(__name__, TENANTFAIR={"DEFAULT_MAX_ACTIVE_RUNS": 10})
 
 # ruff: noqa: E402
-from django.contrib import admin
-from django.contrib.auth.models import User
 from django.core.management import call_command
-from django.db import transaction
-from django.test import Client
-from django.urls import path, reverse
 from django.utils import timezone
 
-from tenantfair import policy, runs, testing
-from tenantfair.backend import for_tenant
+from tenantfair import policy, runs
 from tenantfair.claim import claim_due
 from tenantfair.compat import task
 from tenantfair.models import Run
-
-urlpatterns = [path("admin/", admin.site.urls)]
-client = Client()
-enqueued = []
 
 
 @task
@@ -32,9 +22,8 @@ def add(number):
 
 
 def install():
-    call_command("migrate", verbosity=0)
+    call_command("migrate", "tenantfair", verbosity=0)
     policy.synchronize()
-    client.force_login(User.objects.create_superuser("operator"))
 
 
 def enqueue(tenant, **options):
@@ -66,35 +55,3 @@ def populate():
         enqueue("queued")
     Run.objects.create(task_path="site_0_1_0.add", args=[1], wake_at=now)
     return [runs.get(run_id).state for run_id in Run.objects.values_list("run_id", flat=True)]
-
-
-def serve_requests():
-    """Do what web processes do, and return the id of the one run that stays queued."""
-    with transaction.atomic():
-        result = for_tenant(add, "web").enqueue(1)
-    enqueued.append(result.id)
-    assert add.get_result(result.id).status == "READY"
-
-    newcomer = f"new {len(enqueued)}"
-    assert runs.cancel(enqueue(newcomer)).state == "cancelled"
-    policy.put_override(f"{newcomer} with a cap", 3)
-    policy.put_default(10 + len(enqueued))
-
-    run = Run.objects.get(run_id=enqueue(newcomer))
-    for page in ("policy_changelist", "partition_changelist", "run_changelist"):
-        assert client.get(reverse(f"admin:tenantfair_{page}"), follow=True).status_code == 200
-    assert client.get(reverse("admin:tenantfair_run_change", args=[run.pk]), follow=True).status_code == 200
-    client.post(
-        reverse("admin:tenantfair_run_changelist"),
-        {"action": "cancel_runs", "_selected_action": [run.pk], "post": "yes"},
-    )
-    assert runs.get(run.run_id).state == "cancelled"
-    return result.id
-
-
-def results():
-    return [add.get_result(run_id).return_value for run_id in enqueued]
-
-
-def drain():
-    return [outcome.result for outcome in testing.drain()]

@@ -12,7 +12,6 @@ import threading
 import time
 from dataclasses import asdict, is_dataclass
 from datetime import timedelta
-from unittest import mock
 from uuid import uuid4
 
 import serving
@@ -61,7 +60,6 @@ from tenantfair.claim import claim_due
 from tenantfair.compat import task
 from tenantfair.exceptions import TenantFairError
 from tenantfair.models import Partition, PeriodicTask, PeriodicTick, Run, Survey, WorkerStatus
-from tenantfair.moving import forwarding
 from tenantfair.worker import Worker
 
 ALIASES = ("default", "east")
@@ -80,11 +78,6 @@ def database_for(tenant_id):
 @task
 def add(number):
     return number + 1
-
-
-@task
-def double(number):
-    return 2 * number
 
 
 @task_options(unique_key=lambda number: f"number {number}", timeout=60)
@@ -390,46 +383,11 @@ def serve_requests():
 
 
 def enqueue_batch():
-    """Return the ids of the runs of three stages. Only the working tree can call this."""
+    """Return the ids of the runs of three stages."""
     ids = [str(uuid4()) for _ in range(3)]
     first, *later = (runs.NewRun(task=add, args=[n], run_id=ids[n], queue_name="mail") for n in range(3))
     runs.enqueue_batch([first], then=later, tenant_id="batched")
     return ids
-
-
-def forward():
-    """Forward once, as a worker does. Return the class of the error, if there is one."""
-    try:
-        forwarding.forward(forwarding.pending("default"))
-    except Exception as error:
-        return type(error).__name__
-    return None
-
-
-def leave_a_batch_behind(step):
-    """Enqueue a batch with the old map, and forward it up to `step`. The release has no batches."""
-    assert moving.move_tenant("moved", source="default", target="east").moved
-    *members, last = (runs.NewRun(task=add, args=[number]) for number in (1, 2, 3))
-    batch_id = runs.enqueue_batch(members, then=[last], tenant_id="moved", using="default")
-    forward_until(step)
-    return batch_id
-
-
-def leave_an_on_end_behind(step):
-    """Do the same with a run that has an `on_end` task."""
-    assert moving.move_tenant("moved", source="default", target="east").moved
-    enqueue("moved", task_options(on_end=add)(double), args=[5], using="default")
-    forward_until(step)
-
-
-def forward_until(step):
-    if step:
-        with mock.patch(f"tenantfair.moving.transfer.{step}", side_effect=InterruptedError):
-            assert forward() == "InterruptedError"
-
-
-def batch_results(batch_id):
-    return [run.result for run in runs.batch_runs(batch_id, using="east")]
 
 
 def start_worker():

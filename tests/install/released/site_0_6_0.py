@@ -2,7 +2,8 @@
 
 import serving
 
-serving.LATER_SETTINGS |= {"DEFAULTS": "0.6", "ADMIN_SCHEMAS": ["operations"], "DRAIN_TIMEOUT": "auto"}
+serving.LATER_SETTINGS.setdefault("DEFAULTS", "0.6")
+serving.LATER_SETTINGS |= {"ADMIN_SCHEMAS": ["operations"], "DRAIN_TIMEOUT": "auto"}
 
 # ruff: noqa: E402
 import site_0_3_0

@@ -16,6 +16,7 @@ serving.configure(
     __name__,
     LOGGING={"version": 1, "loggers": {"tenantfair": {"level": "ERROR"}}},
     TENANTFAIR={
+        "DEFAULTS": "0.9",
         "DEFAULT_MAX_ACTIVE_RUNS": 2,
         "PERIODIC": {"entry": {"task": "site_rolling.tick", "every": 1, "tenant": "entry"}},
     },

@@ -95,11 +95,3 @@ def test_a_worker_that_replaces_processes_often_advises_preloading_once(stage, f
 
     assert (worker.exit_code(), stage.statuses()) == (0, {"completed": 6})
     assert worker.said().count("--preload would fork") == times
-
-
-def test_the_child_of_an_earlier_release_ends_instead_of_becoming_a_second_supervisor(stage, monkeypatch):
-    monkeypatch.setenv("TENANTFAIR_SUPERVISOR", "3 4 5")
-
-    done = stage.manage("tenantfair_worker")
-
-    assert (done.returncode, "restart the worker" in done.stderr) == (2, True)

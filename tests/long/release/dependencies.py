@@ -6,10 +6,8 @@ In doubt a name counts, because one file too many only repeats a test.
 
 import ast
 import hashlib
-import io
 import re
 import subprocess
-import tarfile
 import tomllib
 from collections import defaultdict
 from functools import cache
@@ -26,10 +24,10 @@ _LOADS_NEIGHBOURS = re.compile(r"iter_modules|__package__|\.__name__}\.")
 
 
 class Tree:
-    """The files of a commit, or without one those in `root` that git does not ignore."""
+    """The files in `root` that git does not ignore."""
 
-    def __init__(self, root, commit=None):
-        self.files = _committed(root, commit) if commit else _present(root)
+    def __init__(self, root):
+        self.files = _present(root)
         self._outside = {name for name in self.files if not name.startswith("tenantfair/")}
         self.tests = {name for name in self._outside if re.fullmatch(r"tests/(.*/)?test_\w+\.py", name)}
         self.pages = {name for name in self._outside if re.match(r"docs/|internals/|[^/]+\.md$", name)}
@@ -135,9 +133,3 @@ def _present(root):
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     names = subprocess.check_output(command, cwd=root, text=True).split("\0")
     return {name: path.read_bytes() for name in names if (path := Path(root, name)).is_file()}
-
-
-def _committed(root, commit):
-    archive = subprocess.check_output(["git", "archive", commit], cwd=root)
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        return {each.name: files.extractfile(each).read() for each in files if each.isfile()}

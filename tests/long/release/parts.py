@@ -1,18 +1,14 @@
 """The parts of the release check, each with its command and a fingerprint of what it depends on."""
 
-import hashlib
 import re
 import shlex
 from typing import NamedTuple
 
 from tests.long import matrix
 from tests.long.release.dependencies import LISTS, Tree
-from tests.long.release.selection import FROM_TODAY, select
-from tests.support.releases import COMMITS, LAST_RELEASE
 
 # Those that fail most often come first.
-NAMES = ("last-release", "last-release-long", "recipes", "variants", "matrix", "proof", "soak")
-EXCUSED = "tests/long/release/excused.toml"
+NAMES = ("recipes", "variants", "matrix", "proof", "soak")
 _COMMON = {"Makefile", "pyproject.toml", ".ci/install"}
 
 
@@ -27,12 +23,11 @@ def parts(root):
     today = Tree(root)
     common = _COMMON | {name for name in today.files if name.startswith("tenantfair/")}
 
-    def part(target, arguments, files, *facts):
-        fingerprint = hashlib.sha256(repr((today.digest(common | files), facts)).encode()).hexdigest()[:12]
-        return Part(target, shlex.join(arguments), fingerprint)
+    def part(target, arguments, files):
+        return Part(target, shlex.join(arguments), today.digest(common | files))
 
     def needs(*names):
-        return today.needed_by(names) - {EXCUSED}
+        return today.needed_by(names)
 
     def variants(tests, without):
         # A path would change which tests count as variants, so the others are ignored instead.
@@ -41,14 +36,8 @@ def parts(root):
 
     listed = _listed(today)
     recipes = {test for test in listed if needs(test) & today.pages}
-    # The old tests read their own manual, so today's matters only through the selection.
-    runner = {name for name in today.files if name.startswith("tests/long/release/")} - today.tests
-    runner |= {*FROM_TODAY, "tests/support/releases.py", "tests/support/skips.py"}
-    selected = sorted(select(Tree(root, COMMITS[LAST_RELEASE]), today))
     sliced = _below(today, (path.partition("::")[0] for path in matrix.SLICE))
     found = (
-        part("test-last-release", ["-m", "not slow"], runner, selected),
-        part("test-last-release", ["-m", "slow", "--folder-times"], runner, selected),
         variants(recipes, without=today.tests - recipes),
         variants(listed - recipes, without=recipes),
         part("test-matrix", ["--after-ci"], needs("tests/long/matrix.py", *sliced) | LISTS),

@@ -11,10 +11,8 @@ from tests.long import matrix
 from tests.long.proof import build
 from tests.long.release.__main__ import main
 from tests.long.release.dependencies import Tree
-from tests.long.release.parts import EXCUSED, NAMES, parts
+from tests.long.release.parts import NAMES, parts
 from tests.support.releases import ROOT
-
-OLD_TESTS = {"last-release", "last-release-long"}
 
 
 @pytest.fixture(scope="module")
@@ -65,10 +63,6 @@ def repeated_after(edit, clone, name):
     return {each for each, part in parts(clone).items() if part.fingerprint != before[each].fingerprint}
 
 
-def test_an_excuse_repeats_only_the_last_releases_tests(clone, edit):
-    assert repeated_after(edit, clone, EXCUSED) == OLD_TESTS
-
-
 @pytest.mark.parametrize(
     ("name", "expected"),
     [
@@ -79,13 +73,12 @@ def test_an_excuse_repeats_only_the_last_releases_tests(clone, edit):
     ],
 )
 def test_an_edit_repeats_only_the_parts_that_use_the_file(clone, edit, name, expected):
-    # The old tests are repeated as well if the edit selects more of them.
-    assert repeated_after(edit, clone, name) - OLD_TESTS == expected
+    assert repeated_after(edit, clone, name) == expected
 
 
 def test_the_proof_does_not_resume_after_an_edit_of_its_checks(clone, edit):
     before = build.checks(clone)
-    edit(EXCUSED)
+    edit("tests/admin/test_history.py")
     assert build.checks(clone) == before
 
     assert "proof" in repeated_after(edit, clone, "tests/long/mutants/judge.py")

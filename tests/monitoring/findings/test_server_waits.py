@@ -1,8 +1,6 @@
 """The health check, the banner and `explain` name the lock that tasks wait for, and no other."""
 
-import pickle
 from io import StringIO
-from unittest import mock
 
 import pytest
 from django.contrib.auth.models import Group
@@ -90,14 +88,6 @@ def test_a_lock_on_a_table_that_no_claim_needs_does_not_hide_a_missing_worker():
         found, of_tenant = causes()
 
     assert (found["no_worker"], of_tenant) == (None, None)
-
-
-def test_records_that_were_pickled_without_these_fields_load_whole():
-    for record in (runs.explain_tenant("globex"), monitoring.problems()[0]):
-        with mock.patch.object(type(record), "__getstate__", return_value=record.__getstate__()[:-3]):
-            older = pickle.dumps(record)
-
-        assert pickle.loads(older) == record
 
 
 def test_a_short_wait_is_not_blamed(monkeypatch):

@@ -14,7 +14,6 @@ from pathlib import Path
 from django.db import connections
 
 from tenantfair.sql import manifest
-from tests.support.db.retired import RETIRED_FUNCTIONS
 
 ROOT = Path(__file__).parents[3]
 SNAPSHOT = ROOT / "tests/sql/schema.sql"
@@ -202,8 +201,6 @@ def _functions(rows: Callable[[str], list[tuple]]) -> list[str]:
         body,
         comment,
     ) in rows(FUNCTIONS):
-        if name in RETIRED_FUNCTIONS:
-            continue
         words = [
             f"LANGUAGE {language}",
             VOLATILITY[volatility],

@@ -1,0 +1,20 @@
+-- Notes whether this database's triggers have kept the nudges and the roster so far.
+SELECT set_config('tenantfair.had_roster', (to_regproc('tenantfair_enlist') IS NOT NULL)::text, true);
+
+-- Counts the runs that were stored without any trigger, as after `migrate` to an earlier name on a new database.
+DO $$
+BEGIN
+    IF to_regproc('tenantfair_fold') IS NULL THEN
+        INSERT INTO tenantfair_partition (scope_key)
+        SELECT DISTINCT scope_key FROM tenantfair_run WHERE finished_at IS NULL
+        ON CONFLICT DO NOTHING;
+
+        INSERT INTO tenantfair_schedule (scope_key, unfinished_count)
+        SELECT part.scope_key, count(run.id)
+        FROM tenantfair_partition AS part
+        LEFT JOIN tenantfair_run AS run ON run.scope_key = part.scope_key AND run.finished_at IS NULL
+        GROUP BY part.scope_key
+        ORDER BY part.scope_key;
+    END IF;
+END
+$$;

@@ -1,1 +1,0 @@
-DROP TYPE tenantfair_call, tenantfair_inspection, tenantfair_outcome, tenantfair_set;

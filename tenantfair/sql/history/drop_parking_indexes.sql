@@ -1,1 +1,0 @@
-DROP INDEX tenantfair_nudge_queue, tenantfair_alarm_due, tenantfair_alarm_claimed, tenantfair_alarm_recheck;

@@ -1,2 +1,0 @@
-DROP TRIGGER tenantfair_serial_run_changed ON tenantfair_run;
-DROP TRIGGER tenantfair_hold_ended ON tenantfair_partition;

@@ -1,1 +1,0 @@
-ALTER TABLE tenantfair_pending DROP COLUMN queue_name;

@@ -56,7 +56,7 @@ class TenantFairConfig(AppConfig):
 
     def ready(self) -> None:
         from tenantfair import checks, compat, frameworks, metrics, policy, schema, tenants
-        from tenantfair.db import integrations, migrating, tenant_schemas
+        from tenantfair.db import integrations, tenant_schemas
         from tenantfair.models import PeriodicTask
         from tenantfair.periodic.rows import validate_row
 
@@ -70,8 +70,6 @@ class TenantFairConfig(AppConfig):
         with suppress(ConfigurationError):  # the system checks report it
             for framework in frameworks.enabled().values():
                 framework.ready()
-        pre_migrate.connect(migrating.begin, sender=self, dispatch_uid="tenantfair.migrating")
-        post_migrate.connect(schema.note_migrated, sender=self, dispatch_uid="tenantfair.migrating")
         pre_migrate.connect(schema.prepare_unmigrated, sender=self, dispatch_uid="tenantfair.schema")
         post_migrate.connect(policy.restore_policy_row, sender=self, dispatch_uid="tenantfair.policy")
         pre_save.connect(_rewind_cursor, sender=self.get_model("Policy"), dispatch_uid="tenantfair.cursor")

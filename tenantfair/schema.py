@@ -25,7 +25,7 @@ from django.db.migrations.state import ProjectState
 from django.db.models import UniqueConstraint
 
 from tenantfair import databases
-from tenantfair.db import Database, migrating
+from tenantfair.db import Database
 from tenantfair.exceptions import SchemaMismatch
 from tenantfair.sql import manifest
 
@@ -152,15 +152,6 @@ def verify(using: str | None = None) -> None:
     """Raise `SchemaMismatch`, with every problem and the remedy, unless the schema fits this version."""
     if texts := problems(using):
         raise SchemaMismatch(texts, remedy(databases.default(using).alias))
-
-
-def note_migrated(using: str, **_: Any) -> None:
-    """Note the end of `migrate`. This receives `post_migrate`, which `flush` sends too."""
-    if migrating.is_under_way(using):
-        is_older = (
-            connections[using].vendor == "postgresql" and has_tables(using) and pending_migrations(using)
-        )
-        migrating.end(using, is_current=not is_older)
 
 
 def problems(using: str | None = None) -> list[str]:

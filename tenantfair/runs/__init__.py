@@ -14,11 +14,7 @@ The folders follow the life of a run:
     successors     starts what follows it; `batches` counts it as a member
     notifying      tells the project's receivers and logs
     upkeep         expires or prunes it
-
-Projects cache the results, and a pickle names its class's module. So one that moves goes into `_OLD_MODULES`.
 """
-
-import sys
 
 from tenantfair.core.reasons import Reason
 from tenantfair.runs.actions.batches import cancel_batch, retry_batch
@@ -53,9 +49,6 @@ from tenantfair.runs.states import STATE_EXPRESSION, State, state_of
 from tenantfair.runs.upkeep.pruning import PruneResult, prune
 from tenantfair.runs.watching import Status, await_, status, wait
 from tenantfair.tenants import ALL_TENANTS, TENANTLESS
-
-_OLD_MODULES = {"bulk": BulkResult, "finishing": Settlement, "pruning": PruneResult, "removal": RemovalResult}
-sys.modules.update({f"{__name__}.{old}": sys.modules[kind.__module__] for old, kind in _OLD_MODULES.items()})
 
 __all__ = [
     "ALL_TENANTS",

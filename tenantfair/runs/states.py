@@ -20,7 +20,7 @@ from django.db.models.functions import Now
 from django.db.models.lookups import In
 
 from tenantfair import databases
-from tenantfair.db import Database, migrating, plans
+from tenantfair.db import Database, plans
 from tenantfair.models import Run
 from tenantfair.models.runs import PAST_FAILURES
 
@@ -245,12 +245,6 @@ class Transition:
     name: str
     states: tuple[State, ...]
     columns: Mapping[str, Any]
-
-    def columns_on(self, alias: str) -> Mapping[str, Any]:
-        """Return the columns, without those that the table lacks in a project's older data migration."""
-        added = self.columns.keys() & {"on_end", "wait_until"}
-        missing = {name for name in added if migrating.lacks_column(alias, Run._meta.db_table, name)}
-        return {name: value for name, value in self.columns.items() if name not in missing}
 
 
 NO_CLAIM: Final[Mapping[str, Any]] = {"claim_token": None, "claimed_at": None, "claimed_by": None}

@@ -386,7 +386,7 @@ class _Action:
             if free:
                 with plans.index_scans_only(alias):
                     batch = Run.objects.using(alias).filter(plans.pk_in(row.pk for row in free))
-                    batch.update(**self.transition.columns_on(alias), updated_at=Now())
+                    batch.update(**self.transition.columns, updated_at=Now())
                 wakeups.request(alias)
                 if self.announces:
                     single.announce_cancelled({row.pk: row.task_path for row in free}, alias)

@@ -164,7 +164,7 @@ def retry(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = N
             return None
         if run.batch_id and marking.cancelled_among(databases.get(run._state.db), [run.batch_id]):
             raise BatchClosed(run.batch_id, "cancelled")
-        return RETRY.columns_on(str(run._state.db))
+        return RETRY.columns
 
     return _change(run_id, using, decide, tenant_id)
 

@@ -343,8 +343,9 @@ def schema_problem() -> str | None:
         return None
     knows: dict[str, bool] = {}
     for alias in task_backends:
-        with suppress(Exception):  # it is not ours, or other checks report it
-            knows[alias] = task_backends[alias]._knows_schemas
+        with suppress(Exception):  # other checks report it
+            if isinstance(backend := task_backends[alias], TenantFairBackend):
+                knows[alias] = backend._knows_schemas
     if ignoring := [alias for alias in knows if not knows[alias]]:
         return f"TASKS[{ignoring[0]!r}] would run every task in the public schema"
     if not knows and get_settings().frameworks:

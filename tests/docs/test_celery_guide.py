@@ -86,9 +86,9 @@ def test_the_message_group_is_the_tenant(tmp_path):
 
         def send():
             where.apply_async(MessageGroupId="acme")
+            where.s().set(MessageGroupId="globex").delay()
             with tenant("shop"):
-                where.s().set(MessageGroupId="globex").delay()
-                where.delay()
+                where.apply_async(MessageGroupId="acme")
             where.delay()
     """
     settings = snippet("Switch")

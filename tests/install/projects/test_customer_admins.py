@@ -18,6 +18,7 @@ FILES = {
         MIDDLEWARE = ["django_tenants.middleware.main.TenantMainMiddleware", *MIDDLEWARE]
         ROOT_URLCONF, ALLOWED_HOSTS, STATIC_URL = "urls", ["*"], "/static/"
         TENANTFAIR["ADMIN_SCHEMAS"] = ["operations"]
+        TASKS["default"]["OPTIONS"] = {"tenant": "tenantfair.contrib.django_tenants.current"}
     """,
     "schema_backend.py": """
         from settings import *

@@ -57,7 +57,9 @@ FILES = {
     """,
     "only_celery.py": """
         from settings import *
-        TASKS = {}
+        from celery import Celery
+        del TASKS
+        app, TENANTFAIR = Celery(broker="tenantfair://"), {"CELERY": {"APP": "only_celery.app"}}
     """,
     "customers/__init__.py": "",
     "customers/models.py": """

@@ -33,7 +33,7 @@ def last_part(signature: Mapping[str, Any]) -> Mapping[str, Any]:
     match signature.get("subtask_type"):
         case "chain" if tasks := signature["kwargs"]["tasks"]:
             return last_part(tasks[-1])
-        case "chord" if body := signature["kwargs"].get("body"):
+        case "chord" if (body := signature["kwargs"].get("body")) is not None:  # an empty group is false
             return last_part(body)
     return signature
 

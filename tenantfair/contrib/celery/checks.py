@@ -17,8 +17,8 @@ from kombu.common import Broadcast
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import batches, internals, lifecycle, options
 from tenantfair.contrib.celery.messages import PREFIX
-from tenantfair.contrib.celery.publishing import is_sent_at_once
 from tenantfair.contrib.celery.queues import declared_queues
+from tenantfair.contrib.celery.rates import rate_problem
 from tenantfair.contrib.celery.tasks import import_tasks
 from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
@@ -26,10 +26,8 @@ from tenantfair.models import Run
 
 _Tasks: TypeAlias = dict[str, Task]
 
-_USE_QUEUE_LIMITS: Final = "Route the task to a queue, and give that a rate in TENANTFAIR['QUEUE_LIMITS']."
 # Celery's settings that have no effect, with what to use instead.
 _SETTINGS: Final = {
-    "task_default_rate_limit": "Use TENANTFAIR['QUEUE_LIMITS'], or ['DEFAULT_RATE'] for each tenant.",
     "task_send_sent_event": "Events are dropped. The admin and the metrics show what they would.",
     "worker_concurrency": "Start the worker with --concurrency.",
     "worker_send_task_events": "The admin and the metrics show what events would.",
@@ -173,9 +171,9 @@ def _needing_processes(app: Celery) -> Iterator[CheckMessage]:
 
 
 def _unused_code(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
+    if problem := rate_problem(app, tasks.values()):
+        yield Warning(problem, hint="No worker starts that may run them.", id="tenantfair.W203")
     for name, task in tasks.items():
-        if task.rate_limit and task.rate_limit != app.conf.task_default_rate_limit:
-            yield _no_effect(f"The rate_limit of {name}", _USE_QUEUE_LIMITS)
         if batches.is_batched(task):
             hint = "It is called with one request at a time, which can take many more queries."
             yield _no_effect(f"The batching of {name}", hint)
@@ -199,22 +197,11 @@ def _unused_code(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
             yield _no_effect(f"The bootstep {getattr(step, 'name', step)}", hint)
 
 
-def _locks(app: Celery, every: _Tasks) -> Iterator[CheckMessage]:
-    """Check the tasks of add-ons that take a lock when a task is sent, and release it when that has run."""
-    for package in ("celery_once", "celery_singleton"):
-        tasks = [
-            task
-            for task in every.values()
-            if any(base.__module__.partition(".")[0] == package for base in type(task).__mro__)
-        ]
-        if names := ", ".join(task.name for task in tasks if not is_sent_at_once(task)):
-            detail = f"A rollback takes these tasks back, but not their locks of {package}: {names}"
-            hint = "Give them the option send_at_once=True, in the decorator or in CELERY_TASK_ANNOTATIONS."
-            yield Warning(detail, hint=hint, id="tenantfair.W207")
-        config = getattr(tasks[0], "singleton_config", None) if tasks else None
-        if config and config.backend_url == options.URL and not app.conf.get("singleton_backend_class"):
-            detail = "celery_singleton takes the broker for Redis, so its tasks cannot be sent"
-            yield Warning(detail, hint="Set CELERY_SINGLETON_BACKEND_URL.", id="tenantfair.W208")
+def _locks(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
+    config = next(filter(None, (getattr(task, "singleton_config", None) for task in tasks.values())), None)
+    if config and config.backend_url == options.URL and not app.conf.get("singleton_backend_class"):
+        detail = "celery_singleton takes the broker for Redis, so its tasks cannot be sent"
+        yield Warning(detail, hint="Set CELERY_SINGLETON_BACKEND_URL.", id="tenantfair.W208")
 
 
 def _soft_limits(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:

@@ -9,6 +9,7 @@ from functools import lru_cache
 from typing import Any, cast
 from uuid import UUID
 
+from celery import Celery
 from celery.signals import beat_init
 from django.core.checks import CheckMessage
 from django.db.models import Expression, Func, QuerySet, TextField, Value
@@ -32,6 +33,7 @@ from tenantfair.contrib.celery import (
 )
 from tenantfair.contrib.celery.messages import PREFIX, Message, latest_message
 from tenantfair.contrib.celery.queues import declared_queues
+from tenantfair.contrib.celery.rates import rate_problem
 from tenantfair.contrib.celery.tasks import adopt_later_tasks, import_tasks, loaded_app, task_named
 from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
@@ -94,11 +96,11 @@ class CeleryFramework(Framework):
 
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Set a worker with threads up."""
-        return lifecycle.serving(loaded_app(), concurrency, queues)
+        return lifecycle.serving(_app_for(queues), concurrency, queues)
 
     def delegating(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
         """Set a worker up as Celery's prefork worker is."""
-        return lifecycle.delegating(loaded_app(), concurrency, queues)
+        return lifecycle.delegating(_app_for(queues), concurrency, queues)
 
     def on_phase(self, phase: Phase) -> None:
         """Send `worker_ready`, `worker_shutting_down` or `worker_shutdown`."""
@@ -177,6 +179,14 @@ class CeleryFramework(Framework):
         """Return Celery's own text for the arguments, so that a search finds no value that it hides."""
         pattern = Value('"argsrepr":(.*?)"origin":')
         return Func(KT("args__0__headers"), pattern, function="substring", output_field=TextField())
+
+
+def _app_for(queues: Sequence[str] | None) -> Celery:
+    """Return the app. Raises `ConfigurationError` if a worker of these queues would exceed a task's rate."""
+    app = loaded_app()
+    if problem := rate_problem(app, app.tasks.values(), queues):
+        raise ConfigurationError(problem)
+    return app
 
 
 @lru_cache(maxsize=10_000)

@@ -73,8 +73,10 @@ def insert(message: Message, run: runs.NewRun) -> None:
 
 
 def is_sent_at_once(task: object) -> bool:
-    """Return whether the task has the option with which it is sent outside the caller's transaction."""
-    return bool(getattr(task, "send_at_once", False))
+    """Return whether the task is sent outside the caller's transaction."""
+    # These add-ons take a lock when a task is sent, which a rollback would leave behind.
+    packages = {base.__module__.partition(".")[0] for base in type(task).__mro__}
+    return bool(getattr(task, "send_at_once", packages & {"celery_once", "celery_singleton"}))
 
 
 def _insert_at_once(message: Message, run: runs.NewRun) -> None:

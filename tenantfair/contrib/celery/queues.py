@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from celery import Celery, Task
+from celery.app.routes import MapRoute
 
 
 def declared_queues(app: Celery, tasks: Iterable[Task]) -> set[str]:
@@ -15,6 +16,15 @@ def declared_queues(app: Celery, tasks: Iterable[Task]) -> set[str]:
     named = [*(conf.task_queues or [conf.task_default_queue]), *_routed_queues(conf.task_routes)]
     named += [getattr(task, "queue", None) for task in tasks]
     return {str(getattr(queue, "name", queue)) for queue in named if queue}
+
+
+def known_queue(app: Celery, task: Task) -> str | None:
+    """Return the queue of a call that names none, or None if a router function may choose it."""
+    if not (queue := getattr(task, "queue", None)):
+        if not all(isinstance(router, MapRoute) for router in app.amqp.routes):
+            return None
+        queue = (app.amqp.router.lookup_route(task.name) or {}).get("queue") or app.conf.task_default_queue
+    return str(getattr(queue, "name", queue))
 
 
 def _routed_queues(routers: Any) -> Iterator[object]:

@@ -50,11 +50,11 @@ def sync(key):
 
 
 @pytest.mark.parametrize("base", [Singleton, QueueOnce])
-@pytest.mark.parametrize(("at_once", "warnings", "starts"), [(False, ["W207"], 0), (True, [], 2)])
-def test_a_rollback_leaves_a_lock_unless_the_task_is_sent_at_once(app, base, at_once, warnings, starts):
-    app.conf.task_annotations = {"sync": {"send_at_once": at_once}}
+@pytest.mark.parametrize(("at_once", "starts"), [(False, 0), (None, 2)])
+def test_a_rollback_leaves_no_lock_unless_the_task_declines_to_be_sent_at_once(app, base, at_once, starts):
+    app.conf.task_annotations = {} if at_once is None else {"sync": {"send_at_once": at_once}}
     task = app.task(name="sync", base=base, shared=False, once={"graceful": True})(sync)
-    assert ids() == warnings
+    assert ids() == []
     with tenant("acme"):
         with transaction.atomic():
             app.send_task("other")  # the transaction's own run must not hold the next one up
@@ -69,5 +69,5 @@ def test_a_rollback_leaves_a_lock_unless_the_task_is_sent_at_once(app, base, at_
 
 def test_singleton_without_a_url_of_its_own_is_reported(app):
     app.conf.singleton_backend_url = None
-    app.task(name="sync", base=Singleton, shared=False, send_at_once=True)(sync)
+    app.task(name="sync", base=Singleton, shared=False)(sync)
     assert ids() == ["W208"]

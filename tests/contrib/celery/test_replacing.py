@@ -128,6 +128,25 @@ def take_shape(self, shape):
     return self.replace(SHAPES[shape]())
 
 
+@app.task(name="end_in_no_task", bind=True)
+def end_in_no_task(self):
+    return self.replace(chord([echo.si(1), echo.si(2)], group([])))
+
+
+@pytest.mark.slow
+def test_a_chord_whose_body_is_an_empty_group_ends(any_backend):  # noqa: F811
+    results = [each.delay() for each in (end_in_no_task.si(), end_in_no_task.si() | echo.si(4))]
+
+    for seconds in range(0, 50, 2):
+        drain(now=timedelta(seconds=seconds))
+
+    assert [(fresh(result).state, fresh(result).result) for result in results] == [
+        ("SUCCESS", []),
+        ("SUCCESS", 4),
+    ]
+    assert unended() == 0
+
+
 @app.task(name="end_in_a_group", bind=True)
 def end_in_a_group(self):
     return self.replace(gathered() | group(echo.s(), echo.s()))

@@ -53,7 +53,8 @@ FILES = {
             return str(frameworks.enabled()["celery"].check())
 
         def beat():
-            assert [each.id for each in frameworks.enabled()["celery"].check()] == ["tenantfair.W203"] * 2
+            (message,) = frameworks.enabled()["celery"].check()
+            assert "rate_limit of shop.limited, shop.shared." in message.msg
             app.loader.import_default_modules()
             return found()
 

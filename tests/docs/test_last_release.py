@@ -22,6 +22,7 @@ UPGRADE_STEPS = [
         '{"DEFAULTS": "0.9", "DEFAULT_MAX_ACTIVE_RUNS": 2}',
         '{"DEFAULT_MAX_ACTIVE_RUNS": 2}',
     ),
+    ("pass `runs.ALL_TENANTS`", "retry_many(state=", "retry_many(tenant_id=runs.ALL_TENANTS, state="),
 ]
 
 

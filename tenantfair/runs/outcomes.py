@@ -158,8 +158,9 @@ class Waiting:
 class Released:
     """The worker returns the run, which keeps its slot. The start is counted only if `started`.
 
-    `interrupted` says that the task may have begun although its start is not counted. Where leases are
-    recovered manually, a run that has begun is not returned: its lease is left to expire.
+    `interrupted` says that the task may have begun although its start is not counted. After fifteen of those
+    in a row, the next claim poisons the run. Where leases are recovered manually, a run that has begun is
+    not returned: its lease is left to expire.
 
     With `requeue`, an unstarted run that this claim has admitted frees its slot and returns to its place in
     the queue, unless it has spent a token of a rate.

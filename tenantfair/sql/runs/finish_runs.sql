@@ -48,8 +48,11 @@ clock AS MATERIALIZED (
         END AS lock_timeout
 ),
 -- `step` is the outcome's kind after two decisions that need the row: a retry past the limit fails, and a run that
--- waits for a signal that is already pending is woken. Otherwise a wait with a time is a snooze. An interrupted run is
--- returned like one that has not begun, but can no longer expire.
+-- waits for a signal that is already pending is woken. Otherwise a wait with a time is a snooze.
+--
+-- An interrupted start is not counted, so a task that outlives every worker would restart for ever. Unless it has saved
+-- a checkpoint, which resets claim_attempts, it is therefore marked in worker_ids. The fifteenth in a row uses up the
+-- run's attempts instead, and stays unmarked, so that an operator's retry counts from zero.
 held AS MATERIALIZED (
     SELECT
         run.id,
@@ -58,7 +61,9 @@ held AS MATERIALIZED (
             WHEN outcome.kind = 'retry' AND run.failures >= run.retry_limit THEN 'failed'
             WHEN outcome.kind = 'waiting' AND jsonb_array_length(run.pending_signals) > outcome.consumed THEN 'woken'
             WHEN outcome.kind = 'waiting' AND num_nonnulls(outcome.due_at, outcome.delay) > 0 THEN 'snoozed'
-            WHEN outcome.kind = 'interrupted' THEN 'returned'
+            WHEN outcome.kind = 'interrupted' AND run.claim_attempts > 0 AND 14 = jsonb_array_length(
+                jsonb_path_query_array(run.worker_ids, '$[last - 14 to last - 1] ? (@ like_regex " [(]interrupted[)]$")')
+            ) THEN 'exhausted'
             ELSE outcome.kind
         END AS step
     FROM outcome
@@ -98,15 +103,17 @@ accepted AS (
         claimed_at = NULL,
         claimed_by = NULL,
         tenant_admitted_at = CASE
-            WHEN held.step IN ('yielded', 'released', 'returned') AND held.due_at IS NULL THEN run.tenant_admitted_at
+            WHEN held.step IN ('yielded', 'released', 'returned', 'interrupted', 'exhausted') AND held.due_at IS NULL
+            THEN run.tenant_admitted_at
         END,
         claim_attempts = CASE
             WHEN held.step IN ('released', 'crashed') THEN run.claim_attempts
-            WHEN held.step IN ('returned', 'abandoned') THEN greatest(run.claim_attempts - 1, 0)
+            WHEN held.step IN ('returned', 'interrupted', 'abandoned') THEN greatest(run.claim_attempts - 1, 0)
+            WHEN held.step = 'exhausted' THEN (SELECT max_attempts FROM tenantfair_policy WHERE id = 1)
             ELSE 0
         END,
         claim_abandons = CASE
-            WHEN held.step IN ('released', 'returned') THEN run.claim_abandons
+            WHEN held.kind IN ('released', 'returned', 'interrupted') THEN run.claim_abandons
             WHEN held.step = 'abandoned' THEN run.claim_abandons + 1
             ELSE 0
         END,
@@ -143,6 +150,8 @@ accepted AS (
         worker_ids = CASE
             WHEN held.step IN ('returned', 'abandoned') THEN run.worker_ids - -1
             WHEN held.step = 'expired' THEN '[]'
+            WHEN held.step = 'interrupted' AND run.claim_attempts > 0
+                THEN (run.worker_ids - -1) || to_jsonb(concat(run.worker_ids ->> -1, ' (interrupted)'))
             ELSE run.worker_ids
         END,
         started_at = CASE
@@ -155,15 +164,11 @@ accepted AS (
             WHEN held.step = 'expired' THEN NULL
             ELSE run.last_attempted_at
         END,
-        expires_at = CASE
-            WHEN held.kind = 'interrupted' AND run.started_at < run.expires_at THEN NULL
-            ELSE run.expires_at
-        END,
         finished_at = CASE
             WHEN held.step IN ('completed', 'failed', 'expired') THEN clock.now
         END,
         updated_at = CASE
-            WHEN held.step IN ('released', 'returned', 'abandoned') THEN run.updated_at
+            WHEN held.kind IN ('released', 'returned', 'interrupted', 'abandoned') THEN run.updated_at
             ELSE clock.now
         END
     FROM held
@@ -172,7 +177,8 @@ accepted AS (
     RETURNING
         run.run_id,
         -- A run that is given back with its slot wakes no worker: the next poll of any worker finds it.
-        run.wake_at <= clock.now AND (held.step NOT IN ('released', 'returned') OR held.due_at IS NOT NULL) AS is_due
+        run.wake_at <= clock.now
+            AND (held.kind NOT IN ('released', 'returned', 'interrupted') OR held.due_at IS NOT NULL) AS is_due
 )
 SELECT
     outcome.run_id,

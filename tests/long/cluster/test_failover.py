@@ -26,12 +26,16 @@ def findings(acknowledged, runs, ledger):
     """Return the promises that were broken, each with its evidence."""
     completed = {str(run["run_id"]) for run in runs if run["status"] == "completed"}
     ended = {line["run"] for line in ledger.events("end")}
-    # Completion resets claim_attempts, but worker_ids keeps an entry for each start that was counted.
+    # Completion resets claim_attempts, but worker_ids keeps an unmarked entry for each counted start.
     found = {
         "lost": sorted(set(acknowledged) - (completed & ended)),
         "over the cap": {tenant: most for tenant, most in ledger.most_at_once().items() if most > CAP},
         "attempt spent": [
-            run for run in runs if run["failures"] or run["poisoned_at"] or len(run["worker_ids"]) > 1
+            run
+            for run in runs
+            if run["failures"]
+            or run["poisoned_at"]
+            or sum("(interrupted)" not in each for each in run["worker_ids"]) > 1
         ],
     }
     return {promise: evidence for promise, evidence in found.items() if evidence}

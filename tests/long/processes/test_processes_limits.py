@@ -37,7 +37,8 @@ def assert_lost_nothing(stage, neighbour, gate, *, starts):
     gate.open()
     until(lambda: stage.run(neighbour)["status"] == "completed", "the neighbour completes")
     run = stage.run(neighbour)
-    assert (run["failures"], run["errors"], len(run["worker_ids"])) == (0, [], 1)
+    counted = [each for each in run["worker_ids"] if not each.endswith("(interrupted)")]
+    assert (run["failures"], run["errors"], len(counted)) == (0, [], 1)
     assert len(stage.until_started(neighbour)) == starts
 
 

@@ -9,10 +9,11 @@ from tests.long.processes.stage import Stage, until
 
 
 def results(stage):
-    rows = stage.query(
-        "SELECT status, failures, jsonb_array_length(worker_ids) AS starts FROM tenantfair_run"
-    )
-    return {tuple(row.values()) for row in rows}
+    """Return the status, the failures and the counted starts of the runs."""
+    return {
+        (run["status"], run["failures"], sum("(interrupted)" not in each for each in run["worker_ids"]))
+        for run in stage.query("SELECT * FROM tenantfair_run")
+    }
 
 
 def test_a_locked_table_is_logged_and_stops_the_health_file(stage, tmp_path):

@@ -269,6 +269,62 @@ def test_back_off_is_spread_over_its_whole_range() -> None:
     assert min(abandons) < timedelta(seconds=20) < timedelta(seconds=25) < max(abandons)
 
 
+def interrupt(times, *, saves=False):
+    """Interrupt the only run so often. Return whether the claims in between have all started it."""
+    for _ in range(times):
+        if not (leases := claim().leases):
+            return False
+        if saves:
+            runs.checkpoint(leases[0], None)
+        runs.finish([runs.Released(leases[0], started=False, interrupted=True)])
+    return True
+
+
+@pytest.mark.parametrize("most_attempts", [1, 5, 100])
+def test_fifteen_interruptions_in_a_row_poison_a_run_and_its_retry_gets_as_many(most_attempts):
+    policy_in_force(max_attempts=most_attempts)
+    run_id = runs.enqueue(add, args=[1], tenant_id="acme")
+
+    for _ in range(3):
+        assert interrupt(15)
+        assert not interrupt(1)
+        assert runs.get(run_id).state == "poisoned"
+        runs.retry(run_id)
+
+
+@pytest.mark.parametrize(
+    "progress",
+    [
+        lambda: interrupt(1, saves=True),
+        lambda: runs.finish([runs.Yielded(claim().leases[0])]),
+        lambda: runs.finish([runs.Snoozed(claim().leases[0], until=LONG_AGO)]),
+    ],
+    ids=["checkpoint", "yield", "snooze"],
+)
+def test_progress_starts_the_count_of_interruptions_again(progress):
+    policy_in_force()
+    runs.enqueue(add, args=[1], tenant_id="acme")
+
+    for _ in range(3):
+        assert interrupt(14)
+        assert progress()
+
+    assert interrupt(15)
+    assert not interrupt(1)
+
+
+def test_an_interrupted_start_is_remembered_and_one_that_never_began_does_not_end_the_row():
+    policy_in_force()
+    run_id = runs.enqueue(add, args=[1], tenant_id="acme")
+    interrupt(14)
+
+    runs.finish([runs.Released(claim().leases[0], started=False)])
+
+    assert [each.endswith(" (interrupted)") for each in runs.get(run_id).worker_ids] == [True] * 14
+    assert interrupt(1)
+    assert not interrupt(1)
+
+
 def test_a_checkpoint_keeps_claim_and_place_and_starts_attempts_anew() -> None:
     lease = claimed_lease(**COUNTED)
     before = database_now("default")

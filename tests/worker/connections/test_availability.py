@@ -43,7 +43,10 @@ def events(caplog):
 
 
 def results():
-    return {(run.status, run.failures, len(run.worker_ids)) for run in Run.objects.all()}
+    return {
+        (run.status, run.failures, sum("(interrupted)" not in each for each in run.worker_ids))
+        for run in Run.objects.all()
+    }
 
 
 @contextmanager

@@ -6,7 +6,6 @@ An outcome whose `lease` is lost changes nothing. `state=UNSET` leaves the saved
 
 from __future__ import annotations
 
-import random
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -222,7 +221,7 @@ def outcome_name(outcome: Outcome) -> str:
 
 def retry_backoff(failures: int) -> timedelta:
     """Return a delay with full jitter for a run that has failed `failures` times before."""
-    return random.uniform(0, 1) * longest_retry_backoff(failures)  # noqa: S311 - jitter
+    return jittered(1, spread=1) * longest_retry_backoff(failures)
 
 
 def longest_retry_backoff(failures: int) -> timedelta:
@@ -232,7 +231,7 @@ def longest_retry_backoff(failures: int) -> timedelta:
 
 def abandon_backoff(abandons: int) -> timedelta:
     """Return the delay after `abandons` earlier abandons. The jitter is half, so that no host spins."""
-    return random.uniform(0.5, 1) * _doubled(_ABANDON_BASE, abandons)  # noqa: S311 - jitter
+    return jittered(1, spread=0.5) * _doubled(_ABANDON_BASE, abandons)
 
 
 def _doubled(base: timedelta, times: int) -> timedelta:

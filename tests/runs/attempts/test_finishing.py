@@ -6,6 +6,7 @@ import logging
 import random
 import uuid
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any
 
 import pytest
@@ -267,6 +268,13 @@ def test_back_off_is_spread_over_its_whole_range() -> None:
     assert min(retries) < timedelta(seconds=2) < timedelta(seconds=3) < max(retries)
     abandons = [outcomes.abandon_backoff(0) for _ in range(100)]
     assert min(abandons) < timedelta(seconds=20) < timedelta(seconds=25) < max(abandons)
+
+
+@pytest.mark.parametrize("back_off", [outcomes.retry_backoff, outcomes.abandon_backoff])
+def test_a_task_that_seeds_the_random_module_does_not_fix_the_back_offs(back_off, request):
+    request.addfinalizer(partial(random.setstate, random.getstate()))
+
+    assert len({random.seed(42) or back_off(3) for _ in range(20)}) > 1
 
 
 def interrupt(times, *, saves=False):

@@ -61,6 +61,8 @@ _UNDESCRIBED = {
 }
 # The tasks whose failed import has been logged. Not a set, because `setdefault()` lets only one thread win.
 _first_causes: dict[str, object] = {}
+# A run's lines then come at once, and after about a minute, five minutes and an hour.
+_ABANDONS_PER_LINE = 15
 
 
 def execute(
@@ -216,8 +218,10 @@ class Steps:
 
 
 def _abandon(outcome: Abandoned, worker_id: str | None, cause: BaseException | None = None) -> Abandoned:
-    """Log the outcome and return it. The traceback of `cause` is shown once for each task."""
+    """Log the outcome now and then, and return it. The traceback of `cause` is shown once for each task."""
     lease, shown = outcome.lease, None
+    if lease.abandons % _ABANDONS_PER_LINE:
+        return outcome
     if cause is not None and _first_causes.setdefault(lease.task_path, mark := object()) is mark:
         shown = errors.bounded(cause)
     message, facts = "Run %s abandoned: %s", about("run_abandoned", lease, worker_id)

@@ -12,7 +12,7 @@ from tenantfair.core.task_paths import UnknownTask, find_task, require_allowed_m
 __all__ = ["MOST_MISFITS", "UnknownTask", "find_task", "is_refused_call", "require_allowed_module", "resolve"]
 
 # How often a run is abandoned before arguments that do not fit fail it. The pauses add up to 1 to 2 hours.
-MOST_MISFITS: Final = 8
+MOST_MISFITS: Final = 50
 
 _MOST_COPIES = 1000
 # By path, backend and queue: a task and its bound copy. Every run of a task needs the same copy.

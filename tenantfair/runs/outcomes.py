@@ -27,7 +27,9 @@ EXPIRY_ERROR: Final = {
 SCHEMA_ERROR_CLASS: Final = "tenantfair.exceptions.SchemaNotReady"
 
 _RETRY_BASE: Final = timedelta(seconds=5)
-_ABANDON_BASE: Final = timedelta(seconds=30)
+_ABANDON_BASE: Final = timedelta(seconds=1)
+# Slow, because in a roll-out each try is a draw between the old and the new workers.
+_ABANDON_GROWTH: Final = 1.15
 _LONGEST_BACKOFF: Final = timedelta(hours=1)
 _SCHEMA_BASE: Final = timedelta(seconds=1)
 _LONGEST_SCHEMA_BACKOFF: Final = timedelta(seconds=10)
@@ -173,7 +175,7 @@ class Released:
 
 @dataclass(frozen=True, slots=True)
 class Abandoned:
-    """This host cannot run the task. The run is retried after 30 s, doubling to an hour, and not poisoned.
+    """This host cannot run the task. The run is retried after 1 s, growing to an hour, and not poisoned.
 
     A run that waits for its schema is retried after 1 s, doubling to 10 s.
     """
@@ -231,7 +233,8 @@ def longest_retry_backoff(failures: int) -> timedelta:
 
 def abandon_backoff(abandons: int) -> timedelta:
     """Return the delay after `abandons` earlier abandons. The jitter is half, so that no host spins."""
-    return jittered(1, spread=0.5) * _doubled(_ABANDON_BASE, abandons)
+    longest = _ABANDON_BASE * _ABANDON_GROWTH ** min(abandons, 100)
+    return jittered(1, spread=0.5) * min(longest, _LONGEST_BACKOFF)
 
 
 def _doubled(base: timedelta, times: int) -> timedelta:

@@ -357,13 +357,13 @@ class TestUnrunnable:
     ) -> None:
         lease = lease_on(task, *args, kwargs=kwargs)
 
-        waits = execute(lease._replace(abandons=7))
+        waits = execute(lease._replace(abandons=45))
 
         assert isinstance(waits, Abandoned)
         assert f"{task.name}()" in waits.reason
         assert ("finished", "FAILED") not in heard(told)
 
-        fails = execute(lease._replace(abandons=8))
+        fails = execute(lease._replace(abandons=50))
 
         assert isinstance(fails, Failed)
         assert fails.error["exception_class_path"] == waits.error_class == "builtins.TypeError"
@@ -775,3 +775,12 @@ def test_a_run_that_waits_for_its_schema_comes_back_within_seconds(abandons, lon
     outcome = Abandoned(lease_on(tasks.add, abandons=abandons), "", runs.outcomes.SCHEMA_ERROR_CLASS)
 
     assert longest / 2 < outcome.wait().total_seconds() <= longest
+
+
+def test_a_run_whose_task_is_gone_is_logged_four_times_in_its_first_two_hours(caplog):
+    lease = lease_on("tests.support.tasks.gone")
+
+    for abandons in range(51):
+        execute(lease._replace(abandons=abandons))
+
+    assert [getattr(record, "event", "") for record in caplog.records].count("run_abandoned") == 4

@@ -164,7 +164,7 @@ def test_a_run_with_an_unknown_argument_says_why_it_waits_and_fails_in_the_end()
     assert "'language'" in waiting.errors[-1]["traceback"]
     assert "accepts its arguments" in runs.explain(run_id).sentence
 
-    Run.objects.update(claim_abandons=8, wake_at=waiting.enqueued_at)
+    Run.objects.update(claim_abandons=50, wake_at=waiting.enqueued_at)
     run_until_idle()
 
     assert runs.get(run_id).state == "failed"

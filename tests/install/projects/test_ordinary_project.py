@@ -141,7 +141,7 @@ FILES = {
             for args in (["plain"], ["huge"], ["hanging"], ["result"], [], ["poison"]):
                 last = runs.enqueue(tasks.fail, args=args, tenant_id=1)
             Run.objects.filter(run_id=last).update(claim_attempts=5)
-            Run.objects.filter(args=[]).update(claim_abandons=8)
+            Run.objects.filter(args=[]).update(claim_abandons=50)
 
         def caches():
             for number in range(200):

@@ -15,6 +15,7 @@ from django.db import connection, transaction
 from tenantfair import policy, runs
 from tenantfair.core import payloads
 from tenantfair.exceptions import InvalidPayload, InvalidRun, StaleClaim
+from tenantfair.execution.resolve import MOST_MISFITS
 from tenantfair.models import Run
 from tenantfair.runs import outcomes
 from tenantfair.runs.attempts import finishing
@@ -231,12 +232,13 @@ def test_abandoning_gives_the_attempt_back_and_clears_the_place() -> None:
     assert run.errors == [{"exception_class_path": "builtins.ImportError", "traceback": "no module named x"}]
 
 
-def test_abandoning_backs_off_from_30_s_to_an_hour_and_never_poisons(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(random, "uniform", lambda low, high: high)
+def test_abandoning_backs_off_from_1_s_to_an_hour_and_never_poisons(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tenantfair.jitter.source.random", lambda: 0)
     policy_in_force(max_attempts=1)
     run_id = runs.enqueue(add, tenant_id="acme")
     delays = []
-    for _ in range(9):
+    for abandons in (0, 10, 30, 50, 60, 1000):
+        Run.objects.update(claim_abandons=abandons)
         lease = claim().leases[0]
         before = database_now("default")
         run = after(runs.Abandoned(lease, "unknown task"))
@@ -244,7 +246,7 @@ def test_abandoning_backs_off_from_30_s_to_an_hour_and_never_poisons(monkeypatch
         delays.append(round((run.wake_at - before).total_seconds()))
         assert run.poisoned_at is None
         Run.objects.filter(run_id=run_id).update(wake_at=LONG_AGO)
-    assert delays == [30, 60, 120, 240, 480, 960, 1920, 3600, 3600]
+    assert delays == [1, 4, 66, 1084, 3600, 3600]
     assert len(run.errors) == 1
     lease = claim().leases[0]
     runs.checkpoint(lease, None)
@@ -259,15 +261,23 @@ def test_back_off_is_jittered_and_bounded(times: int) -> None:
             <= outcomes.retry_backoff(times)
             <= min(timedelta(hours=1), timedelta(seconds=5 * 2 ** min(times, 20)))
         )
-        bound = min(timedelta(hours=1), timedelta(seconds=30 * 2 ** min(times, 20)))
+        bound = min(timedelta(hours=1), timedelta(seconds=1.15 ** min(times, 100)))
         assert bound / 2 <= outcomes.abandon_backoff(times) <= bound
+
+
+def test_a_run_gets_ten_tries_within_seconds_and_its_last_after_one_to_two_hours(monkeypatch):
+    monkeypatch.setattr("tenantfair.jitter.source.random", lambda: 0)
+    longest = [outcomes.abandon_backoff(times).total_seconds() for times in range(MOST_MISFITS)]
+
+    assert sum(longest[:9]) < 20
+    assert round(sum(longest) / 3600, 1) == 2
 
 
 def test_back_off_is_spread_over_its_whole_range() -> None:
     retries = [outcomes.retry_backoff(0) for _ in range(100)]
     assert min(retries) < timedelta(seconds=2) < timedelta(seconds=3) < max(retries)
     abandons = [outcomes.abandon_backoff(0) for _ in range(100)]
-    assert min(abandons) < timedelta(seconds=20) < timedelta(seconds=25) < max(abandons)
+    assert min(abandons) < timedelta(seconds=0.65) < timedelta(seconds=0.85) < max(abandons)
 
 
 @pytest.mark.parametrize("back_off", [outcomes.retry_backoff, outcomes.abandon_backoff])

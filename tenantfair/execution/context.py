@@ -132,8 +132,9 @@ class Attempt:
             case runs.Yielded():
                 return self._has_changed(outcome.state)
             case runs.Snoozed():  # in answer to `should_yield()`, it is a yield with a delay
-                return not control.is_overdue and (not control.was_told or self._has_changed(outcome.state))
-        return isinstance(outcome, runs.Waiting) and not control.is_overdue
+                may_count = not control.was_told or self._has_changed(outcome.state)
+                return may_count and not control.was_stopped_late
+        return isinstance(outcome, runs.Waiting) and not control.was_stopped_late
 
     def _has_changed(self, state: Any) -> bool:
         """Return whether the next attempt would begin with another state than this one."""

@@ -39,6 +39,7 @@ class CallControl:
         "_left",
         "_lock",
         "_waits",
+        "_was_stopped",
         "_was_warned",
         "asked_at",
         "deadline",
@@ -90,12 +91,14 @@ class CallControl:
         # How many threads are in `untimed()`, and what was left of both limits when the first came.
         self._waits, self._left = 0, (math.inf, math.inf)
         self._is_awaited = self._is_coroutine = self._is_interrupted = self._was_warned = False
+        # Whether a cancellation or `interrupt()` has reached the call.
+        self._was_stopped = False
         self._cancel: Callable[[], object] | None = None
         # The task's coroutine and the thread of its event loop, while it is awaited.
         self._coroutine: tuple[object, int] | None = None
 
     def call(self, function: Callable[[], Any], timeout: float | None) -> Any:
-        """Return `function()`. Raise `TaskTimeout` if it ends after `timeout`, however it ends."""
+        """Return `function()`. Raise `TaskTimeout` if it raises or is stopped after `timeout`."""
         self._limit(timeout)
         return self._judge(function)
 
@@ -188,7 +191,7 @@ class CallControl:
                 locks.release_logging_locks()
             if self.on_deadline is not None:
                 self.on_deadline(0.0)
-        if self.is_overdue or self.was_told:
+        if self.was_stopped_late or self.was_told:
             raise timeout_error(self.timeout)
         if self.is_cut_off:
             # Its queries and processes were stopped, so it may have returned with its work half done.
@@ -224,7 +227,7 @@ class CallControl:
             if self.delay is None:
                 self.loop_thread = threading.get_ident()
             if (task := asyncio.current_task()) is not None:
-                self._cancel = partial(task.get_loop().call_soon_threadsafe, task.cancel)
+                self._cancel = partial(task.get_loop().call_soon_threadsafe, self._cancel_coroutine, task)
             if self.is_asked:
                 raise asyncio.CancelledError
             self._coroutine = (coroutine := function(*args, **kwargs)), threading.get_ident()
@@ -234,6 +237,10 @@ class CallControl:
                 self._coroutine = None
 
         return run
+
+    def _cancel_coroutine(self, task: asyncio.Task[Any]) -> None:
+        self._was_stopped |= self._coroutine is not None
+        task.cancel()
 
     @contextmanager
     def untimed(self) -> Iterator[None]:
@@ -270,6 +277,11 @@ class CallControl:
         """Whether the time limit and any grace have passed."""
         return self.timeout is not None and self.now() >= self.deadline
 
+    @property
+    def was_stopped_late(self) -> bool:
+        """Whether the call is overdue and was interrupted or cancelled, so that its work may be half done."""
+        return self.is_overdue and (self._was_stopped or self._was_warned)
+
     def ask(self) -> None:
         """Ask the task to end: a coroutine is cancelled, and a function can see it in its context."""
         self.is_asked, self.asked_at = True, self.asked_at or time.monotonic()
@@ -293,6 +305,7 @@ class CallControl:
     def interrupt(self) -> None:
         """Raise `TaskInterrupted` in a function's thread when it next runs Python code, at most once."""
         with self._lock:
+            self._was_stopped |= self.is_calling
             if self.thread is not None and self.is_interruptible and not self._is_interrupted:
                 self._is_interrupted = True
                 _raise_in(self.thread, TaskInterrupted)

@@ -81,7 +81,7 @@ def execute(
     - Stored arguments that are not a list and a mapping: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
     - It raises `DoNotRetry`, or an exception that its `retry_on` does not name: `Failed`.
-    - It ends after its time limit: as if it had raised `TaskTimeout`, unless it yields after progress.
+    - It raises or is stopped after its time limit: as for `TaskTimeout`, unless it yields after progress.
     - It raises what the monitor excuses, an outage of the database: `Released`, with the attempt given back.
     - It returns what JSON or PostgreSQL cannot hold: `Failed`, because a second attempt would end the same.
     - The lease is known to be lost before it begins: `Released`, without a call.

@@ -1,10 +1,13 @@
 """Work that saves checkpoints outlasts its time limit, and keeps its progress."""
 
+import asyncio
+from contextlib import suppress
+
 import pytest
 from django.db import transaction
 
 from tenantfair import runs, task
-from tenantfair.execution import execute
+from tenantfair.execution import TaskInterrupted, execute
 from tenantfair.models import Run
 from tenantfair.testing import drain
 from tests.support.factories import LONG_AGO, claim, policy_in_force
@@ -84,6 +87,29 @@ def reporting(context, end):
             context.wait()
 
 
+@task(takes_context=True, timeout="1h")
+def overrun(context, end):
+    use_up_time(context)
+    control = context.running.monitor.control
+    control.ask()
+    if end == "interrupted":
+        with suppress(TaskInterrupted):
+            control.interrupt()
+    elif end == "waiting":
+        context.wait()
+    elif end == "scheduled":
+        context.snooze(delay="1h")
+
+
+@task(takes_context=True, timeout="1h")
+async def overrun_in_a_coroutine(context, awaits):
+    use_up_time(context)
+    context.running.monitor.control.ask()
+    if awaits:
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+
+
 @pytest.fixture(autouse=True)
 def _settings(settings):
     settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 60}
@@ -109,6 +135,21 @@ def test_any_other_late_end_is_a_timeout(saves, end):
     late.using(tenant="acme").enqueue(saves, end)
     (outcome,) = drain()
     assert outcome.error["exception_class_path"].endswith("TaskTimeout")
+
+
+@pytest.mark.parametrize(
+    ("late_task", "argument", "state", "failures"),
+    [
+        *((overrun, end, end, 0) for end in ("completed", "waiting", "scheduled")),
+        (overrun, "interrupted", "failed", 1),
+        (overrun_in_a_coroutine, False, "completed", 0),
+        (overrun_in_a_coroutine, True, "failed", 1),
+    ],
+)
+def test_a_late_end_counts_unless_the_task_was_interrupted(late_task, argument, state, failures):
+    run_id = runs.enqueue(late_task, args=[argument], tenant_id="acme", retry_limit=0)
+    drain()
+    assert (runs.get(run_id).state, runs.get(run_id).failures) == (state, failures)
 
 
 @pytest.mark.parametrize("how", ["yield", "snooze", "checkpoint", "there and back"])

@@ -281,6 +281,7 @@ def test_the_time_limit_goes_on_after_the_wait_with_the_time_that_was_left(monke
         with control.untimed():
             clock.now += 100
         clock.now += 7
+        raise ValueError
 
     with pytest.raises(TaskTimeout):
         control.call(work_wait_work, 10)

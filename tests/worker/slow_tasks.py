@@ -97,11 +97,15 @@ def blocked_with_its_row_locked(context, gate):
 
 
 @task
-def nap(seconds):
+def nap(seconds, fails=False):
     time.sleep(seconds)
+    if fails:
+        raise ValueError
 
 
 @task_options(timeout=3600)
 @task
-def patient_nap(seconds):
+def patient_nap(seconds, fails=False):
     time.sleep(seconds)
+    if fails:
+        raise ValueError

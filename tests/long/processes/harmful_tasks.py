@@ -166,6 +166,7 @@ def short_beside_the_gil(context):
         if not ledger.is_isolated():
             _NEIGHBOUR_WAITS.set()
             _GIL_WAS_HELD.wait()
+            raise TimeoutError("as a network call would")
 
 
 @task(takes_context=True)

@@ -55,7 +55,7 @@ def test_tasks_that_can_be_stopped_fail_at_their_limit_however_they_end(configur
 @pytest.mark.slow
 @pytest.mark.parametrize("reason", ["timeout", "cancel"])
 def test_a_stuck_thread_is_abandoned_and_its_late_end_changes_nothing(configure, caplog, reason):
-    configure(STOP_GRACE=0.1, DEFAULT_TIMEOUT=0.05 if reason == "timeout" else None)
+    configure(STOP_GRACE=0.1, CANCEL_GRACE=0.1, DEFAULT_TIMEOUT=0.05 if reason == "timeout" else None)
     gate = str(uuid4())
     stuck = runs.enqueue(slow_tasks.blocked, args=[gate], tenant_id="a", retry_limit=0)
 
@@ -156,12 +156,14 @@ def test_a_query_that_an_interrupted_task_makes_to_clean_up_is_not_cancelled(con
 
 def test_the_default_applies_to_tasks_without_a_limit_of_their_own_also_in_drain(configure):
     configure(DEFAULT_TIMEOUT=0.01)
-    late = runs.enqueue(slow_tasks.nap, args=[0.02], tenant_id="a", retry_limit=0)
-    patient = runs.enqueue(slow_tasks.patient_nap, args=[0.02], tenant_id="a")
+    ids = [
+        runs.enqueue(each, args=[0.02, True], tenant_id="a", retry_limit=0)
+        for each in (slow_tasks.nap, slow_tasks.patient_nap)
+    ]
 
     drain()
 
-    assert (errors(late), runs.get(patient).state) == ([TIMEOUT], "completed")
+    assert list(map(errors, ids)) == [[TIMEOUT], ["builtins.ValueError"]]
 
 
 @pytest.mark.parametrize("name", ["DEFAULT_TIMEOUT", "STOP_GRACE"])

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
-from traceback import walk_tb
+from traceback import clear_frames, walk_tb
 from types import TracebackType
 from typing import Any
 
@@ -204,6 +204,9 @@ class CallControl:
             try:
                 self.thread = threading.get_ident()
                 return function()
+            except MemoryError as error:
+                clear_frames(error.__traceback__)  # what they hold is needed to report the failure
+                raise
             finally:
                 self._leave()
         finally:

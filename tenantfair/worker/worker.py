@@ -37,7 +37,8 @@ from tenantfair.worker.runtime import Runtime
 from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.standstill import Standstill
 from tenantfair.worker.startup import preflight, reserve_split
-from tenantfair.worker.system import allocator
+from tenantfair.worker.system import allocator, memory
+from tenantfair.worker.system.exit import crash
 from tenantfair.worker.system.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 from tenantfair.worker.system.lease_table import LeaseTable
 from tenantfair.worker.system.metrics_server import MetricsServer
@@ -280,6 +281,10 @@ class Worker:
             self._databases.boot()
             self._serve()
             code = self._drain() if self._runtimes else EXIT_DRAINED
+        except MemoryError:
+            if self.config.owns_process:
+                crash()
+            raise
         finally:
             self._finish(is_clean=code == EXIT_DRAINED or self.has_cut_off)
         fatal = self._databases.fatal
@@ -332,6 +337,10 @@ class Worker:
 
     def _supervise(self) -> None:
         config = self.config
+        if config.owns_process and memory.has_run_out():
+            raise MemoryError("the process has used up its address space")
+        if self._executor.has_lost_thread:
+            self._databases.has_failed = True
         for runtime in self._runtimes:
             runtime.supervise()
         if self._runtimes:

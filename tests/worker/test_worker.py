@@ -382,6 +382,21 @@ def test_a_worker_one_of_whose_threads_has_died_ends_and_says_so(
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
+def test_a_worker_whose_task_thread_dies_ends_by_1(monkeypatch: pytest.MonkeyPatch) -> None:
+    def die(*_: Any) -> None:
+        raise MemoryError
+
+    monkeypatch.setattr(Completer, "conclude", die)
+    run_in("queued", task_path="tests.support.tasks.add", args=[1])
+    worker = Worker(listen=False)
+
+    assert in_django_thread(worker.run).result(timeout=LONGEST_WAIT_SECONDS) == EXIT_FORCED
+
+    worker._close(LONGEST_WAIT_SECONDS)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("service", [Heartbeat, Listener])
 def test_a_drained_worker_does_not_wait_for_what_has_nothing_to_lose(
     service: type, monkeypatch: pytest.MonkeyPatch

@@ -12,6 +12,7 @@ from tenantfair.runs.notifying import announcing, hooks
 from tenantfair.telemetry import otel
 from tenantfair.worker.connections.shared import SharedConnection
 from tenantfair.worker.context import Context
+from tenantfair.worker.system.exit import crash
 from tenantfair.worker.waiting import Wakeup, is_logged
 
 
@@ -98,7 +99,9 @@ class Service(ABC):
             # Each poll would otherwise be a trace. Attempts are traced, since they have their own context.
             with self.config.naming_database(), otel.uninstrumented():
                 self.run()
-        except BaseException:  # a worker without one of its threads must not look alive
+        except BaseException as error:  # a worker without one of its threads must not look alive
+            if isinstance(error, MemoryError) and self.config.owns_process:
+                crash()  # a task is the likely cause, so another worker can go on
             if not self.is_essential:
                 raise
             databases.has_failed = True

@@ -20,7 +20,7 @@ import queue
 import threading
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -40,6 +40,7 @@ from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.coroutines import Coroutines
 from tenantfair.worker.system import allocator
+from tenantfair.worker.system.exit import crash
 from tenantfair.worker.task_processes.isolator import Isolator
 
 # The error of an attempt that leaves no outcome at all.
@@ -96,6 +97,7 @@ class Executor:
         self._generation = 0
         # The paths of the tasks that have left an event loop running.
         self._leave_loops: set[str] = set()
+        self.has_lost_thread = False
 
     def expect(self, leases: Sequence[HeldLease]) -> None:
         """Note the leases of a claim before any is launched: one of them can decide where the others run."""
@@ -155,10 +157,23 @@ class Executor:
 
     def _start(self, number: int, slot: _Slot | None = None, first: _Job | None = None) -> threading.Thread:
         thread = threading.Thread(
-            target=self._work, args=[number, slot, first], name=f"tenantfair-task-{number + 1}", daemon=True
+            target=self._main,
+            args=[self._work, number, slot, first],
+            name=f"tenantfair-task-{number + 1}",
+            daemon=True,
         )
         thread.start()
         return thread
+
+    def _main(self, work: Callable[..., object], *arguments: object) -> None:
+        """End the worker if the thread dies, as of `MemoryError`. Its lease would be renewed for ever."""
+        try:
+            work(*arguments)
+        except BaseException:
+            if self._config.owns_process:
+                crash()
+            self.has_lost_thread = True
+            raise
 
     @leftovers.watching()
     def _work(self, number: int, slot: _Slot | None, first: _Job | None) -> None:
@@ -190,7 +205,7 @@ class Executor:
     def _run_beside(self, job: _Job, slot: _Slot) -> bool:
         """Run a job in a new thread, and wait for it. Return False if the system has none."""
         name = threading.current_thread().name
-        thread = threading.Thread(target=self._run_here, args=[job, slot], name=name, daemon=True)
+        thread = threading.Thread(target=self._main, args=[self._run_here, job, slot], name=name, daemon=True)
         try:
             thread.start()
         except RuntimeError:

@@ -15,6 +15,7 @@ import signal
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NoReturn
@@ -22,6 +23,7 @@ from typing import Final, NoReturn
 from tenantfair.execution import leftovers
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
+from tenantfair.worker.system.exit_codes import EXIT_FORCED
 from tenantfair.worker.system.signals import on_next_stop
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
@@ -59,6 +61,18 @@ def exit_now(
         flush_reports(_GRACE_SECONDS)
     finally:
         end(code)
+
+
+def crash() -> NoReturn:
+    """Print the present exception and end the process, so that it is replaced.
+
+    There may be no memory for a log record, and the thread that has died may hold any lock.
+    """
+    try:
+        os.write(STDERR, b"A thread of the worker has died, so its process ends:\n")
+        os.write(STDERR, traceback.format_exc().encode(errors="replace"))
+    finally:
+        os._exit(EXIT_FORCED)
 
 
 def limit_exit(code: int, deadline: float) -> None:

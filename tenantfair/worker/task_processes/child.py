@@ -37,6 +37,7 @@ from tenantfair.runs import Outcome
 from tenantfair.runs.attempts.progress import Report
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.system import allocator
+from tenantfair.worker.system.exit import crash
 from tenantfair.worker.system.signals import StopRequests
 from tenantfair.worker.task_processes import messages
 from tenantfair.worker.task_processes.messages import Declined, Order, Request, Setup
@@ -184,6 +185,8 @@ class Child:
                 # Without the worker the lease is not renewed, and the run will start again elsewhere.
                 os.killpg(0, signal.SIGKILL)
             leftovers.kill_all()
+        except MemoryError:  # the next order would never arrive
+            crash()
         self._orders.put(None)
         time.sleep(messages.EXIT_SECONDS)
         os.killpg(0, signal.SIGKILL)

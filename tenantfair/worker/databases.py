@@ -101,7 +101,6 @@ class DatabaseState:
             self._read_policy()
             self._read_rates()
             if is_start:
-                preflight.check_fifo_rights(config)
                 preflight.check_rights(config)
                 check_maintenance_rights(config)
                 preflight.check_server(config)

@@ -193,7 +193,7 @@ class Worker:
                 Database(alias).require_postgresql()
             preflight.check_schemas()
             preflight.check_libraries(self.config)
-            preflight.check_interpreter(self.config)
+            preflight.check_interpreter()
             preflight.check_keys(self.config)
             preflight.check_retention(self.config)
             preflight.check_lease(self.config)

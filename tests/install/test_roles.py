@@ -150,25 +150,21 @@ def test_a_worker_does_not_start_without_its_rights_and_names_them(roles, monkey
         ("DELETE", "roster"),
     ],
 )
-def test_a_fifo_worker_starts_without_a_right_of_its_claim_and_names_it(
-    roles, settings, monkeypatch, caplog, right, table
-):
+def test_a_fifo_worker_does_not_start_without_a_right_of_its_claim(roles, settings, right, table):
     settings.TENANTFAIR = {"TENANT_MODE": "none"}
     policy.synchronize()
     execute("default", "GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_worker")
-    execute("default", f"REVOKE {right} ON tenantfair_{table} FROM tf_worker")
-    monkeypatch.setitem(connection.settings_dict["OPTIONS"], "assume_role", "tf_worker")
+    execute("default", f"REVOKE {right} ON tenantfair_{table} FROM tf_worker; SET ROLE tf_worker")
 
-    assert Worker(until_idle=True, listen=False).run() == 0
-
-    grants = [message.partition("owner: ")[2] for message in caplog.messages if "claims fail" in message]
-    assert grants == [f"GRANT {right} ON tenantfair_{table} TO tf_worker;"]
-    execute("default", "SET ROLE tf_worker")
     with pytest.raises(ProgrammingError, match="permission denied"):
         claim.claim_due(1)
+    with pytest.raises(
+        ConfigurationError, match=f"owner: GRANT {right} ON tenantfair_{table} TO tf_worker;$"
+    ):
+        preflight.check_rights(Worker().config)
 
 
-def test_a_fifo_worker_works_with_rights_on_single_columns(roles, settings, monkeypatch, caplog):
+def test_a_fifo_worker_works_with_rights_on_single_columns(roles, settings, monkeypatch):
     settings.TENANTFAIR = {"TENANT_MODE": "none"}
     policy.synchronize()
     run_id = runs.enqueue(add, args=[1])
@@ -181,4 +177,17 @@ def test_a_fifo_worker_works_with_rights_on_single_columns(roles, settings, monk
 
     assert Worker(until_idle=True, listen=False).run() == 0
     assert runs.get(run_id).result == 2
-    assert "claims fail" not in caplog.text
+
+
+def test_a_right_that_groups_and_fifo_both_need_is_named_once(roles, settings):
+    policy.synchronize()
+    policy.put_override("group", 3)
+    policy.configure("member", parent="group")
+    settings.TENANTFAIR = {"TENANT_MODE": "none"}
+    execute("default", "GRANT ALL ON ALL TABLES IN SCHEMA public TO tf_worker")
+    execute("default", "REVOKE UPDATE, DELETE ON tenantfair_roster FROM tf_worker; SET ROLE tf_worker")
+
+    with pytest.raises(
+        ConfigurationError, match=r"owner: GRANT DELETE, UPDATE ON tenantfair_roster TO tf_worker;$"
+    ):
+        preflight.check_rights(Worker().config)

@@ -135,36 +135,42 @@ def test_a_bad_argument_is_a_value_error(options):
         Worker(**options)
 
 
-@pytest.mark.parametrize("listed", [[], ["default"]])
+def served(*flags, names=("default", "mail", "imports")):
+    """Return the queues whose runs the command has completed."""
+    for name in names:
+        runs.enqueue(tasks.echo, tenant_id="acme", queue_name=name)
+    call_command("tenantfair_worker", "--batch", "--no-listen", *flags)
+    return set(Run.objects.filter(status="completed").values_list("queue_name", flat=True))
+
+
 @pytest.mark.parametrize(
-    ("name", "advice"),
+    ("flags", "expected"),
     [
-        ("mail,imports", "Write --queue mail --queue imports"),
-        ("mail, imports,", "Write --queue mail --queue imports"),
-        ("*", "Leave out --queue to serve all queues"),
-        ("mail.*", "repeat it for each queue"),
+        (["--queue=mail,imports"], {"mail", "imports"}),
+        (["--queue=mail, imports"], {"mail", "imports"}),
+        (["--queue=*"], {"default", "mail", "imports"}),
+        (["--queue=mail", "--queue=*"], {"default", "mail", "imports"}),
+        (["--exclude-queue=mail,imports"], {"default"}),
     ],
+    ids=str,
 )
-def test_a_list_or_a_pattern_is_one_name_with_a_warning_that_has_the_flags(
-    settings, caplog, listed, name, advice
-):
-    settings.TASKS = {"default": {**settings.TASKS["default"], "QUEUES": listed}}
-    config = Worker(queues=[name]).config
+def test_commas_separate_queues_and_a_star_means_all(flags, expected):
+    assert served(*flags) == expected
 
-    preflight.check_queues(config)
 
-    (record,) = caplog.records
-    assert (config.queues, record.levelname, advice in record.message) == ((name,), "WARNING", True)
+@pytest.mark.parametrize("name", ["mail.*", "mail,", ","])
+def test_a_pattern_or_an_empty_name_is_refused(name):
+    with pytest.raises(CommandError, match="is not a queue's name") as refused:
+        served(f"--queue={name}")
+
+    assert refused.value.returncode == 78
 
 
 @pytest.mark.parametrize("name", ["a,b", "*"])
-def test_a_listed_queue_with_such_a_name_is_served_without_a_warning(settings, caplog, name):
+def test_a_declared_queue_with_such_a_name_is_one_queue(settings, name):
     settings.TASKS = {"default": {**settings.TASKS["default"], "QUEUES": ["default", name]}}
-    run_id = runs.enqueue(tasks.echo, tenant_id="acme", queue_name=name)
 
-    assert Worker(queues=[name], until_idle=True, listen=False).run() == 0
-
-    assert (runs.get(run_id).state, "one queue" in caplog.text) == ("completed", False)
+    assert served(f"--queue={name}", names=["default", name]) == {name}
 
 
 def test_a_queue_that_no_backend_has_is_a_warning(settings, caplog):

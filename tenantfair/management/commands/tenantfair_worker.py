@@ -18,6 +18,7 @@ from django.db import Error, connections
 
 from tenantfair import schema
 from tenantfair.conf import Pool, get_settings
+from tenantfair.core.values import listed_queues
 from tenantfair.exceptions import ConfigurationError, InactiveEngine, SchemaMismatch
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, command_error, exit_codes, require_alias
 from tenantfair.management.values import duration, integer, size
@@ -250,11 +251,21 @@ def _worker(process: WorkerProcess, options: dict[str, Any]) -> Worker:
 
 
 def _queues(options: dict[str, Any]) -> list[str] | None:
-    # `call_command()` passes a keyword on as it is.
-    named, excluded = (
-        [given] if isinstance(given, str) else given for given in (options["queue"], options["exclude_queue"])
-    )
-    return declared_queues.all_but(excluded) if excluded else named
+    named, excluded = _names(options["queue"]), _names(options["exclude_queue"])
+    if excluded:
+        return declared_queues.all_but(excluded)
+    return None if options["queue"] is None or "*" in set(named) - listed_queues() else named
+
+
+def _names(given: str | list[str] | None) -> list[str]:
+    """Split at commas, except the name of a declared queue. `call_command()` may pass on one string."""
+    names, listed = [], listed_queues()
+    for text in [given] if isinstance(given, str) else given or []:
+        parts = [text] if text in listed else [part.strip() for part in text.split(",")]
+        if not all(part in {"*", *listed} or (part and "*" not in part) for part in parts):
+            raise ConfigurationError(f"{text!r} is not a queue's name, a list such as 'a,b', or '*' for all")
+        names += parts
+    return names
 
 
 def _run(process: WorkerProcess, worker: Worker) -> int:
@@ -389,7 +400,7 @@ def _add_flags(parser: CommandParser) -> None:
         action="append",
         type=_queue,
         metavar="NAME",
-        help="serve only this queue; repeat it for several (default: all queues)",
+        help="serve only these queues; repeat it or separate them by commas (default: *, all queues)",
     )
     parser.add_argument(
         "--exclude-queue",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import os
-import shlex
 import socket
 from dataclasses import replace
 from typing import Final
@@ -15,7 +14,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from tenantfair import frameworks
 from tenantfair.backend import USE_SCHEMAS, schema_problem
 from tenantfair.conf import LEAVE_FIFO, doubtful_retention
-from tenantfair.core.values import listed_queues, queue_problem
+from tenantfair.core.values import queue_problem
 from tenantfair.db import Database, internals
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution.sessions import pools
@@ -76,13 +75,11 @@ def check_libraries(config: WorkerConfig) -> None:
         _warn(config, problem)
 
 
-def check_interpreter(config: WorkerConfig) -> None:
-    """Warn of green threads."""
+def check_interpreter() -> None:
+    """Raise `ConfigurationError` for green threads."""
     if (library := socket.socket.__module__.partition(".")[0]) in ("gevent", "eventlet"):
-        _warn(
-            config,
-            f"{library} has patched this process, which workers do not support. Task processes then fail, so"
-            " a crash or a time limit can poison healthy runs. Apply the patch only in your web processes",
+        raise ConfigurationError(
+            f"{library} has patched this process, which breaks task processes. Patch only your web processes"
         )
 
 
@@ -147,21 +144,8 @@ def check_queues(config: WorkerConfig) -> None:
     if config.settings.engine != "tenant_fair":
         raise ConfigurationError(f"the FIFO engine serves all queues: leave out --queue, or {LEAVE_FIFO}")
     for name in config.queues:
-        if problem := _misread_queue(name) or queue_problem(name):
+        if problem := queue_problem(name):
             _warn(config, problem)
-
-
-def _misread_queue(name: str) -> str | None:
-    """Return which flags to write if a name looks like a pattern or a list, and no backend lists it."""
-    if not ("*" in name or "," in name) or name in listed_queues():
-        return None
-    if "*" in name:
-        return (
-            f"{name!r} is the name of one queue, and no pattern. Leave out --queue to serve all queues, or"
-            " repeat it for each queue"
-        )
-    flags = " ".join(f"--queue {shlex.quote(part)}" for part in name.replace(",", " ").split())
-    return f"{name!r} is the name of one queue, and no list. Write {flags or '--queue for each queue'}"
 
 
 def check_reserve(config: WorkerConfig) -> None:
@@ -188,18 +172,11 @@ def check_reserve(config: WorkerConfig) -> None:
 
 def check_rights(config: WorkerConfig) -> None:
     """Raise `ConfigurationError` with the GRANT statements that the role lacks on the claim's own tables."""
-    if grants := [grant for (grant,) in Database(config.using).rows("missing_grants")]:
+    rows = Database(config.using).rows("missing_grants", {"is_fifo": config.settings.engine == "legacy"})
+    if grants := [grant for (grant,) in rows]:
         raise ConfigurationError(
             f"the database role lacks rights that a claim needs. Run as the tables' owner: {' '.join(grants)}"
         )
-
-
-def check_fifo_rights(config: WorkerConfig) -> None:
-    """Warn of missing rights that only a FIFO claim needs. They may be granted while the worker runs."""
-    if config.settings.engine != "legacy":
-        return
-    if grants := [grant for (grant,) in Database(config.using).rows("missing_fifo_grants")]:
-        _warn(config, f"claims fail until you run this as the tables' owner: {' '.join(grants)}")
 
 
 def check_server(config: WorkerConfig) -> None:

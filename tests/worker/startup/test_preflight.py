@@ -1,6 +1,5 @@
 """Rules about settings that only a starting worker can check."""
 
-import re
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -90,17 +89,14 @@ def test_a_worker_warns_of_a_short_lease(settings, caplog, seconds):
     assert ("LEASE_SECONDS is" in caplog.text) == (seconds < 15)
 
 
-@pytest.mark.parametrize(
-    ("module", "named"),
-    [("gevent._socket3", ["gevent"]), ("eventlet.greenio.base", ["eventlet"]), ("socket", [])],
-)
-def test_a_worker_with_green_sockets_warns_and_works(monkeypatch, caplog, module, named):
+@pytest.mark.parametrize("module", ["gevent._socket3", "eventlet.greenio.base"])
+def test_a_worker_with_green_sockets_refuses_to_start(monkeypatch, module):
     """Each library's patch replaces `socket.socket` with a class of that module."""
     patched = SimpleNamespace(socket=type("socket", (), {"__module__": module}))
     monkeypatch.setattr(preflight, "socket", patched)
     run_id = runs.enqueue(echo, tenant_id="acme")
 
-    run_until_idle()
+    with pytest.raises(ConfigurationError, match=f"^{module.partition('.')[0]} has patched this process"):
+        Worker(until_idle=True).run()
 
-    assert re.findall(r"WARNING .* (\w+) has patched this process", caplog.text) == named
-    assert runs.get(run_id).state == "completed"
+    assert runs.get(run_id).state == "queued"

@@ -31,7 +31,6 @@ from tenantfair.quantities import (
     rate_columns,
     read_seconds,
     shown,
-    spell_duration,
 )
 from tenantfair.spelling import misspelt_keys, unknown_keys, without_effect
 
@@ -204,26 +203,6 @@ def tenant_model() -> tuple[type[Model], Field[Any, Any]] | None:
     if not key.unique and (key.name,) not in map(tuple, unique):
         raise ConfigurationError(f"{prefix}: the field {key.name!r} is not unique")
     return model, key
-
-
-def doubtful_retention() -> list[str]:
-    """Return a warning for each age of RETENTION that may be meant as days or months, and is far less."""
-    ages = getattr(django_settings, SETTING)["RETENTION"] if get_settings().retention else {}
-    warnings = []
-    for state, age in ages.items():
-        name, effect = f"{SETTING}['RETENTION'][{state!r}]", f"so workers delete {state} runs after"
-        if isinstance(age, int | float) and 0 < age < HOUR:
-            warnings.append(
-                f"{name} = {age:g} is seconds, {effect} {spell_duration(age)}."
-                f" Write '{age:g}d' for days, or '{age:g}s' if you mean seconds"
-            )
-        elif isinstance(age, str) and (match := re.fullmatch(r"([1-9][0-9.]*)\s*m", age.strip())):
-            count = float(match[1])
-            warnings.append(
-                f"{name} = {age!r} is minutes, {effect} {spell_duration(60 * count)}."
-                f" Write '{30 * count:g}d' for months, or '{count:g}min' if you mean minutes"
-            )
-    return warnings
 
 
 def is_queue_name(value: object) -> bool:
@@ -504,8 +483,13 @@ def _retention(key: str, value: object) -> dict[str, float]:
 
 
 def _age(key: str, state: str, value: object) -> float:
+    # A wrong guess deletes runs. So text needs a unit, and what may mean days or months is refused.
+    is_small = isinstance(value, int | float) and 0 < value < HOUR
+    if is_small or (isinstance(value, str) and re.fullmatch(r"[1-9][0-9.]*\s*m", value.strip())):
+        raise ConfigurationError(
+            f"{SETTING}[{key!r}][{state!r}] = {value!r} needs a clear unit, as in '90d', '30min' or '90s'"
+        )
     try:
-        # Text needs a unit, because a wrong guess deletes runs. See `doubtful_retention()` for numbers.
         return read_seconds(value, 0, _LONGEST_RETENTION, unit_required=isinstance(value, str))
     except ValueError as error:
         raise ConfigurationError(f"{SETTING}[{key!r}][{state!r}] {error}") from None

@@ -85,7 +85,7 @@ def test_a_timer_is_shortened_at_random_and_never_lengthened(timers, longest, sh
 
 
 def test_rounds_of_pruning_and_forwarding_have_jitter_and_the_survey_comes_late(settings, monkeypatch):
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"failed": 40}}
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"failed": "40s"}}
     service = maintenance.Maintenance(worker_context())
     monkeypatch.setattr(jitter.source, "random", lambda: 0.5)
     monkeypatch.setattr(service._helpers, "start", lambda *_: None)

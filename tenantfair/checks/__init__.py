@@ -24,7 +24,7 @@ from tenantfair import frameworks, schema
 from tenantfair.backend import Options, TenantFairBackend, schema_problem
 from tenantfair.checks.catalog import CHECKS, Check
 from tenantfair.compat import InvalidTaskBackend
-from tenantfair.conf import Settings, doubtful_retention, get_settings, tenant_model
+from tenantfair.conf import Settings, get_settings, tenant_model
 from tenantfair.core.cron import misleading_step
 from tenantfair.core.values import queue_problem
 from tenantfair.databases import load_map
@@ -72,7 +72,7 @@ def _settings() -> Settings | None:
 
 
 def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """Check the settings and the tenant middleware (E001, E004, W007, W013)."""
+    """Check the settings and the tenant middleware (E001, E004, W013)."""
     try:
         settings = get_settings()
         if settings.database_for_tenant is not None:
@@ -80,8 +80,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         frameworks.enabled()
     except ConfigurationError as error:
         return [_error("tenantfair.E001", str(error))]
-    messages: list[CheckMessage] = [_warning("tenantfair.W007", each) for each in doubtful_retention()]
-    messages += (_warning("tenantfair.W013", each) for each in frameworks.ignored_keys())
+    messages: list[CheckMessage] = [_warning("tenantfair.W013", each) for each in frameworks.ignored_keys()]
     if problem := _middleware_problem(settings.tenant_from_request):
         messages.append(_error("tenantfair.E004", problem))
     return messages

@@ -114,11 +114,6 @@ CHECKS: Final = {
             "Correct the name, or add it to QUEUES of the entry of TASKS.",
         ),
         Check(
-            "tenantfair.W007",
-            "An age in RETENTION may be too short: a bare 7 means seconds, and 6m means minutes.",
-            'Write it with a unit, such as "7d".',
-        ),
-        Check(
             "tenantfair.W008",
             "A step in a cron expression of PERIODIC, such as */90, does not give that interval.",
             'For an interval, replace "cron" with "every", such as "every": "90m".',

@@ -195,7 +195,6 @@ class Worker:
             preflight.check_libraries(self.config)
             preflight.check_interpreter()
             preflight.check_keys(self.config)
-            preflight.check_retention(self.config)
             preflight.check_lease(self.config)
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)

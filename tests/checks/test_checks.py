@@ -383,21 +383,13 @@ def test_w006_names_a_capped_queue_that_no_backend_has(settings: Any) -> None:
         assert found() == {}
 
 
-@pytest.mark.parametrize("age", ["6m", " 6 m", "1.5m", "120m"])
-def test_w007_names_a_retention_that_may_mean_months(settings: Any, age: str) -> None:
+@pytest.mark.parametrize("age", ["6m", " 6 m", "1.5m", "120m", 7, 0.5, 3599])
+def test_a_retention_that_may_mean_days_or_months_is_refused(settings: Any, age: object) -> None:
     settings.TENANTFAIR = {**FAIR, "RETENTION": {"failed": age}}
-    assert "is minutes, so workers delete failed runs after" in found()["tenantfair.W007"]
-    for clear in ("6min", "6 minutes", "1h 6m", "6ms"):
-        settings.TENANTFAIR = {**FAIR, "RETENTION": {"failed": clear}}
-        assert found() == {}
+    assert f"['failed'] = {age!r} needs a clear unit" in found()["tenantfair.E001"]
 
 
-def test_w007_names_a_retention_that_may_mean_days(settings: Any) -> None:
-    settings.TENANTFAIR = {**FAIR, "RETENTION": {"completed": 7, "failed": None}}
-    assert found() == {
-        "tenantfair.W007": "TENANTFAIR['RETENTION']['completed'] = 7 is seconds, so workers delete completed"
-        " runs after 7 seconds. Write '7d' for days, or '7s' if you mean seconds"
-    }
-    for age in ("7s", "7d", timedelta(seconds=7), 0, 3600):
+def test_a_retention_with_a_clear_unit_is_accepted(settings: Any) -> None:
+    for age in ("6min", "6 minutes", "1h 6m", "6ms", "7s", "7d", timedelta(seconds=7), 0, 3600):
         settings.TENANTFAIR = {**FAIR, "RETENTION": {"completed": age}}
         assert found() == {}

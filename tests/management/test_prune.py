@@ -174,15 +174,3 @@ def test_python_code_that_gives_no_age_is_wrong_usage() -> None:
     with pytest.raises(CommandError, match="soon") as caught:
         call_command("tenantfair_prune", older_than="soon")
     assert caught.value.returncode == 2
-
-
-def test_a_retention_that_may_mean_days_is_warned_of_before_anything_is_deleted(settings) -> None:
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"completed": 7}}
-    finished_run()
-    out = StringIO()
-
-    call_command("tenantfair_prune", "--older-than=7d", stdout=out, stderr=out)
-
-    warning, _, deleted = out.getvalue().splitlines()
-    assert "Write '7d' for days" in warning
-    assert deleted.startswith("deleted 1 ")

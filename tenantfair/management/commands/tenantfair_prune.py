@@ -10,14 +10,12 @@ from typing import Any, Final
 from django.core.management.base import CommandError, CommandParser
 
 from tenantfair import runs
-from tenantfair.conf import doubtful_retention
 from tenantfair.management.base import (
     EXIT_USAGE,
     Answer,
     DomainCommand,
     add_common_arguments,
     checked_alias,
-    exit_codes,
     parse_option,
 )
 from tenantfair.management.values import age, integer
@@ -54,9 +52,6 @@ class Command(DomainCommand):
         older_than = parse_option(options["older_than"], age)
         if older_than is None:
             raise CommandError("--older-than is required", returncode=EXIT_USAGE)
-        with exit_codes():
-            for problem in doubtful_retention():
-                self.warn(f"{problem}.")
         self.on_each(options, partial(self._prune, older_than, options))
 
     def _prune(self, older_than: timedelta, options: dict[str, Any], alias: str) -> Answer:

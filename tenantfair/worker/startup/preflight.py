@@ -13,7 +13,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from tenantfair import frameworks
 from tenantfair.backend import USE_SCHEMAS, schema_problem
-from tenantfair.conf import LEAVE_FIFO, doubtful_retention
+from tenantfair.conf import LEAVE_FIFO
 from tenantfair.core.values import queue_problem
 from tenantfair.db import Database, internals
 from tenantfair.exceptions import ConfigurationError
@@ -99,12 +99,6 @@ def check_frameworks(config: WorkerConfig) -> None:
 def check_keys(config: WorkerConfig) -> None:
     """Warn of unknown keys in the settings, since a worker runs no system checks."""
     for problem in frameworks.ignored_keys():
-        _warn(config, problem)
-
-
-def check_retention(config: WorkerConfig) -> None:
-    """Warn of ages that may mean days. A worker runs no system checks, and is about to delete by them."""
-    for problem in doubtful_retention():
         _warn(config, problem)
 
 

@@ -232,7 +232,7 @@ def test_a_bad_retention_is_refused(settings, retention):
             {"PERIODIC": {"a": daily()}},
             "GRANT SELECT, INSERT, UPDATE ON tenantfair_periodictick TO tf_ticks;",
         ),
-        ({"RETENTION": {"failed": 1}}, "GRANT DELETE ON tenantfair_run TO tf_ticks;"),
+        ({"RETENTION": {"failed": "1s"}}, "GRANT DELETE ON tenantfair_run TO tf_ticks;"),
     ],
 )
 def test_a_role_needs_rights_only_for_what_the_settings_use(settings, used, grant):

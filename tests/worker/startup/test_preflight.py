@@ -66,19 +66,15 @@ def test_row_level_security_on_the_runs_is_a_warning(caplog):
     assert "row-level security" in caplog.text
 
 
-def test_a_retention_that_may_mean_days_is_warned_of_before_it_deletes(settings, monkeypatch):
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"completed": 7}}
-    long_ago = timezone.now() - timedelta(minutes=1)
+def test_a_retention_that_may_mean_days_deletes_nothing(settings):
+    long_ago = timezone.now() - timedelta(days=1)
     Run.objects.create(tenant_id="acme", task_path="t.t", status="completed", finished_at=long_ago)
-    warnings = []
-    monkeypatch.setattr(
-        preflight, "_warn", lambda _, problem: warnings.append((problem, Run.objects.count()))
-    )
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "RETENTION": {"completed": 90}}
 
-    Worker(concurrency=1, until_idle=True).run()
+    with pytest.raises(ConfigurationError, match="needs a clear unit"):
+        Worker(until_idle=True).run()
 
-    assert [runs for problem, runs in warnings if "Write '7d' for days" in problem] == [1]
-    assert not Run.objects.exists()
+    assert Run.objects.exists()
 
 
 @pytest.mark.django_db(transaction=True)

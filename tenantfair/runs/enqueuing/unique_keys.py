@@ -5,10 +5,9 @@ A debounced run is inserted without its key, which it takes at the commit (decis
 
 from __future__ import annotations
 
-import logging
+import json
 from collections.abc import Sequence
 from datetime import datetime, timedelta
-from functools import cache
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -17,12 +16,11 @@ from django.db import IntegrityError, OperationalError, transaction
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import RunBusy, UniqueKeyBusy
+from tenantfair.models import Run
 from tenantfair.runs.attempts import progress
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.new import Columns, Enqueued, variant_for
 from tenantfair.runs.successors import follow_ups
-
-logger = logging.getLogger("tenantfair.runs")
 
 _INDEX: Final = "tenantfair_run_unique_key"
 _STATEMENT_ROWS: Final = 500
@@ -59,20 +57,25 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
         # The cause is the driver's error, as for any database error of Django's: callers read its SQLSTATE.
         raise UniqueKeyBusy(f"{reason} while waiting for a unique key") from error.__cause__
     if (caller := progress.current_meter()) is not None:
-        for row in first:
-            if not row.debounce_key and runs[_identity(row)].run_id == caller.run_id:
-                _warn_once_of_own_key(row.task_path)
+        own = [row for row in first if not row.debounce_key and runs[_identity(row)].run_id == caller.run_id]
+        # A run follows its own as it does with a debounce.
+        follow_ups.record(
+            database,
+            [
+                row._replace(debounce_key=row.unique_key)
+                for row in own
+                if _is_other_call(database, row, caller.run_id)
+            ],
+        )
     return [runs[_identity(row)] for row in rows]
 
 
-@cache
-def _warn_once_of_own_key(task_path: str) -> None:
-    logger.warning(
-        "%s has enqueued itself with its own unique key, so that enqueue is dropped."
-        " To run it again, give it a debounce or call context.snooze()",
-        task_path,
-        extra={"event": "enqueue_dropped"},
-    )
+def _is_other_call(database: Database, row: Columns, run_id: UUID | None) -> bool:
+    """Return whether a task enqueues itself for later or with other arguments. The same call would loop."""
+    if row.delay or (row.run_after and row.run_after > database.now()):
+        return True
+    call = {"args": json.loads(row.args), "kwargs": json.loads(row.kwargs)}
+    return not Run.objects.using(database.alias).filter(run_id=run_id, **call).exists()
 
 
 def insert_unless_taken(database: Database, rows: Sequence[Columns]) -> list[UUID]:

@@ -381,13 +381,30 @@ def fetch(feed, following):
         fetch.enqueue(following, None)
 
 
-def test_a_task_that_enqueues_its_own_key_is_warned_once(caplog):
-    def warnings_after(feed, following):
-        fetch.using(tenant="acme").enqueue(feed, following)
-        drain()
-        return caplog.text.count("has enqueued itself")
+@task(unique_key=lambda page, **_: "feed")
+def fetch_page(page, *, last):
+    fetch_page.enqueue(min(page + 1, last), last=last)
 
-    assert [warnings_after(*feeds) for feeds in ("ab", "aa", "bb")] == [0, 1, 1]
+
+def test_a_task_that_enqueues_itself_with_other_arguments_is_followed_but_not_by_the_same_call():
+    fetch_page.using(tenant="acme").enqueue(1, last=3)
+
+    assert [each.lease.args[0] for each in drain()] == [1, 2, 3]
+
+
+@task(unique_key=lambda wait: "feed")
+def poll(wait):
+    poll.using(run_after=timezone.now() + timedelta(seconds=wait) if isinstance(wait, int) else wait).enqueue(
+        wait
+    )
+
+
+@pytest.mark.parametrize(("wait", "follows"), [("1h", True), (3600, True), ("0s", False), (-1, False)])
+def test_the_same_call_follows_only_with_a_delay(wait, follows):
+    poll.using(tenant="acme").enqueue(wait)
+
+    assert len(drain()) == 1
+    assert Run.objects.filter(wake_at__gt=timezone.now() + timedelta(minutes=50)).count() == follows
 
 
 def test_a_scheduled_run_is_moved_by_cancelling_its_key():

@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, fields, replace
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
@@ -30,8 +31,8 @@ from tenantfair.models.batches import BATCHES_PER_COMMIT
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.actions import selection, single
 from tenantfair.runs.batches import marking
-from tenantfair.runs.enqueuing import unique_keys
-from tenantfair.runs.new import run_defaults
+from tenantfair.runs.enqueuing import replacing, unique_keys
+from tenantfair.runs.new import run_defaults, stored_key
 from tenantfair.runs.notifying import announcing
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, Word, ids_in_states, in_states
 from tenantfair.runs.successors import serial_keys
@@ -161,14 +162,16 @@ def _change_matching(
         if ends_batches and not cancel_batches(database, None, scope_key=chosen.scope_key, filters=described):
             note(all_locked(chosen.transition, runs))
             return
-        so_far[alias] = change_all(
-            chosen.transition,
-            runs,
-            scope_key=chosen.scope_key,
-            filters=described,
-            dry_run=dry_run,
-            progress=note,
-        )
+        change = partial(change_all, chosen.transition, scope_key=chosen.scope_key, filters=described)
+        so_far[alias] = change(runs, dry_run=dry_run, progress=note)
+
+        def repeat(run_id: UUID) -> None:
+            with audit.acting_as_given(actor):
+                change(runs.filter(run_id=run_id))
+
+        if transition is CANCEL and not dry_run and "unique_key" in described:
+            key = stored_key(filters["unique_key"], "unique_key")
+            replacing.note_cancel(database, (key, chosen.scope_key, described.get("task")), repeat)
 
     with audit.acting_as_given(actor):
         databases.on_these(change_on, aliases)

@@ -18,7 +18,7 @@ from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import RunBusy, UniqueKeyBusy
 from tenantfair.models import Run
 from tenantfair.runs.attempts import progress
-from tenantfair.runs.enqueuing import backlog
+from tenantfair.runs.enqueuing import backlog, replacing
 from tenantfair.runs.new import Columns, Enqueued, variant_for
 from tenantfair.runs.successors import follow_ups
 
@@ -50,7 +50,7 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
     """
     first, repeats = _first_and_repeats(rows)
     try:
-        runs = database.retried(lambda: _insert_without_deadlock(database, first, repeats))
+        runs = database.retried(lambda: _insert_replacing(database, first, repeats))
     except OperationalError as error:
         if (reason := _ENDED_WAITS.get(sqlstates.sqlstate(error) or "")) is None:
             raise
@@ -106,6 +106,18 @@ def find_runs(database: Database, keys: Sequence[Key]) -> dict[Key, Enqueued]:
 def is_violation(error: IntegrityError) -> bool:
     """Return whether `error` says that an unfinished run has the unique key."""
     return sqlstates.constraint(error) == _INDEX
+
+
+def _insert_replacing(
+    database: Database, rows: list[Columns], repeats: list[Columns]
+) -> dict[Key | UUID, Enqueued]:
+    if not replacing.cancels(database):
+        return _insert_without_deadlock(database, rows, repeats)
+    with transaction.atomic(using=database.alias):
+        runs = _insert_without_deadlock(database, rows, repeats)
+        while rows := [row for row in rows if replacing.makes_way(database, row, runs[_identity(row)])]:
+            runs |= _insert_without_deadlock(database, rows, [])
+    return runs
 
 
 def _insert_without_deadlock(

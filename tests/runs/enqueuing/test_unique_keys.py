@@ -22,7 +22,12 @@ from tenantfair.runs import NewRun
 from tenantfair.runs.enqueuing import unique_keys
 from tenantfair.testing import drain
 from tests.support.db.rows import result, sessions
-from tests.support.db.threads import all_at_once, in_django_thread, until_someone_waits_for
+from tests.support.db.threads import (
+    LONGEST_WAIT_SECONDS,
+    all_at_once,
+    in_django_thread,
+    until_someone_waits_for,
+)
 from tests.support.factories import snapshot
 from tests.support.tasks import add
 
@@ -420,3 +425,65 @@ def test_a_scheduled_run_is_moved_by_cancelling_its_key():
 
     assert [[each.lease.run_id for each in drain(now=now)] for now in ("2h", "4h")] == [[kept], [moved]]
     assert "secret" not in str(list(AuditEntry.objects.values()))
+
+
+def replace(version, **filters):
+    runs.cancel_many(**{"tenant_id": "acme", "task": invoice, "unique_key": 7} | filters)
+    return runs.enqueue(invoice, args=[7, version], tenant_id="acme", run_after="1h")
+
+
+def unfinished_notes():
+    return [args[1] for args in Run.objects.filter(finished_at=None).values_list("args", flat=True)]
+
+
+@concurrent
+@pytest.mark.parametrize("has_run", [False, True])
+@pytest.mark.parametrize("filters", [{}, {"task": None}, {"tenant_id": runs.ALL_TENANTS}], ids=list)
+def test_of_two_overlapping_replacements_the_later_one_remains(has_run, filters):
+    if has_run:
+        replace("old")
+
+    with sessions() as connect, transaction.atomic():
+        replace("earlier")
+        later = in_django_thread(transaction.atomic(partial(replace, "later", **filters)))
+        until_someone_waits_for(connection.connection, connect())
+
+    assert runs.get(later.result(LONGEST_WAIT_SECONDS)).state == "scheduled"
+    assert [each.lease.args[1] for each in drain(now="2h")] == ["later"]
+
+
+@concurrent
+@pytest.mark.parametrize("end", ["commit", "rollback", "savepoint", "other filter"])
+def test_only_a_cancel_that_is_in_force_and_matches_is_repeated(end):
+    def cancel():
+        with transaction.atomic():
+            runs.cancel_many(tenant_id="acme", unique_key=7, queue="mail" if end == "other filter" else None)
+            transaction.set_rollback(end in {"rollback", "savepoint"})
+
+    if end in {"commit", "rollback"}:
+        cancel()
+    with transaction.atomic():
+        if end not in {"commit", "rollback"}:
+            cancel()
+        in_django_thread(partial(replace, "first")).result(LONGEST_WAIT_SECONDS)
+        invoice.using(tenant="acme").enqueue(7, "duplicate")
+
+    assert unfinished_notes() == ["first"]
+
+
+def test_a_duplicate_of_the_transactions_own_replacement_is_dropped():
+    with transaction.atomic():
+        replace("first")
+        invoice.using(tenant="acme").enqueue(7, "duplicate")
+
+    assert unfinished_notes() == ["first"]
+
+
+@pytest.mark.slow
+def test_ten_thousand_cancels_by_key_fit_into_one_transaction():
+    runs.enqueue_many([new(key) for key in range(0, 10_000, 100)])
+
+    with transaction.atomic(), connection.cursor() as cursor:
+        assert sum(runs.cancel_many(tenant_id="acme", unique_key=key).changed for key in range(10_000)) == 100
+        cursor.execute("SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid()")
+        assert cursor.fetchone()[0] < 200

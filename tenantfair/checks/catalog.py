@@ -116,7 +116,8 @@ CHECKS: Final = {
         Check(
             "tenantfair.W008",
             "A step in a cron expression of PERIODIC, such as */90, does not give that interval.",
-            'For an interval, replace "cron" with "every", such as "every": "90m".',
+            'For an interval, replace "cron" with "every", such as "every": "90m". For a day of every other'
+            " week, tick weekly and skip in the task.",
         ),
         Check(
             "tenantfair.W009",

@@ -49,6 +49,10 @@ def _short_name(word: re.Match[str]) -> str:
 def misleading_step(text: str) -> str | None:
     """Return what a step such as */90 does, if that is far from what it seems to say."""
     for field, (unit, size, whole) in zip(normal_form(text).split(), _FIELDS, strict=False):
-        if (match := re.fullmatch(r"\*/([0-9]{1,9})", field)) and size / 2 < int(match[1]) != size:
+        if whole == "week" and re.fullmatch(r"\w+/([2-9]|[1-9][0-9]+)", field):
+            return f"{field!r} skips no week: it steps through the days of each week"
+        # Months differ in length, so no step of a week or more is even.
+        longest = 6 if whole == "month" else size / 2
+        if (match := re.fullmatch(r"(?:\*|1)/([0-9]{1,9})", field)) and longest < int(match[1]) != size:
             return f"{field!r} is not every {int(match[1])} {unit}: the count starts again each {whole}"
     return None

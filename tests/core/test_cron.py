@@ -61,7 +61,21 @@ def test_a_row_refuses_an_interval_that_is_not_whole_seconds(every):
         ("*/45 * * * *", "'*/45' is not every 45 minutes: the count starts again each hour"),
         ("0 */48 * * *", "'*/48' is not every 48 hours: the count starts again each day"),
         ("0 0 */90 * *", "'*/90' is not every 90 days: the count starts again each month"),
-        *((cron, None) for cron in ("*/30 */12 * */6 *", "*/60 */24 * * *", "*/7 * * * *", "@daily")),
+        ("0 0 */14 * *", "'*/14' is not every 14 days: the count starts again each month"),
+        ("0 0 1/7 * *", "'1/7' is not every 7 days: the count starts again each month"),
+        ("0 9 * * MON/2", "'MON/2' skips no week: it steps through the days of each week"),
+        ("0 9 * * 1/2", "'1/2' skips no week: it steps through the days of each week"),
+        *(
+            (cron, None)
+            for cron in (
+                "0 9 */2 * *",
+                "0 9 * * MON-FRI/2",
+                "*/30 */12 * */6 *",
+                "*/60 */24 * * *",
+                "*/7 * * * *",
+                "@daily",
+            )
+        ),
     ],
 )
 def test_a_step_that_misleads_is_a_warning(settings, cron, doubt):

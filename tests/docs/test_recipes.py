@@ -10,6 +10,7 @@ from datetime import timedelta
 from functools import partial
 from unittest.mock import Mock, patch
 from uuid import uuid4
+from zoneinfo import ZoneInfo
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -152,6 +153,20 @@ def test_a_mail_passes_the_reports_of_the_first_periodic_example(settings, turns
             order = [claim().leases[0].run_id for _ in range(41)]  # threads become free one by one
 
     assert order.index(mail) in reports_ahead
+
+
+@pytest.mark.parametrize("zone", ["UTC", "Pacific/Auckland", "Pacific/Honolulu"])
+def test_wages_are_paid_every_other_monday(settings, zone):
+    with files_of("tasks/periodic.md"):
+        wages = {"wages": settings.TENANTFAIR["PERIODIC"]["wages"] | {"timezone": zone}}
+        first = sys.modules["shop.payroll"].FIRST_MONDAY
+        with override_settings(TENANTFAIR=settings.TENANTFAIR | {"PERIODIC": wages}):
+            for week in range(7):
+                drain(now=f"{7 * week}d")
+
+    paid = Run.objects.filter(result="paid").values_list("tick", flat=True)
+    assert [(tick.astimezone(ZoneInfo(zone)).date() - first).days % 14 for tick in paid] == [0] * 3
+    assert Run.objects.filter(result="skipped").count() == 3
 
 
 def test_a_fixed_id_stays_taken_after_a_failure_until_the_run_is_retried(django_user_model):

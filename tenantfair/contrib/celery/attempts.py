@@ -22,7 +22,8 @@ from celery.exceptions import (
 )
 
 from tenantfair import databases, runs
-from tenantfair.contrib.celery import canvas, current, ends, lifecycle, replacing, revoking, tracer
+from tenantfair.conf import get_settings
+from tenantfair.contrib.celery import canvas, current, ends, lifecycle, replacing, revoking, starts, tracer
 from tenantfair.contrib.celery.messages import UNLOCK, Message, latest_message
 from tenantfair.contrib.celery.publishing import run_priority
 from tenantfair.contrib.celery.tasks import loaded_app
@@ -58,10 +59,11 @@ def time_limits(app: Celery, message: Message) -> tuple[float | None, float | No
     """Return the hard and the soft limit in seconds: those of the call, else of the task, else of the app."""
     hard, soft = message.headers.get("timelimit") or (None, None)
     task = app.tasks.get(message.name)
-    return (
-        hard or getattr(task, "time_limit", None) or app.conf.task_time_limit,
-        soft or getattr(task, "soft_time_limit", None) or app.conf.task_soft_time_limit,
-    )
+    hard = hard or getattr(task, "time_limit", None) or app.conf.task_time_limit
+    soft = soft or getattr(task, "soft_time_limit", None) or app.conf.task_soft_time_limit
+    if soft and not hard and (default := get_settings().default_timeout) and default <= soft:
+        hard = soft + default  # the default must not end a task before its own limit
+    return hard, soft
 
 
 def execute(context: RunContext, first: Any) -> Any:
@@ -86,6 +88,7 @@ def execute(context: RunContext, first: Any) -> Any:
         if replacing.give_up_if_broken(task, attempt, steps):
             raise AttemptEnded(runs.Released(lease, started=True))
         _await_last_step(attempt, runs.UNSET)
+    starts.refuse_second(task, context)
     request = tracer.request_of(task, message, is_redelivered=_is_redelivered(context.state, lease.attempt))
     if not lifecycle.is_task_process():
         tracer.receive(task, request)
@@ -100,6 +103,7 @@ def execute(context: RunContext, first: Any) -> Any:
     _guard_connections(task)
     hard, soft = time_limits(task.app, message)
     control = context.running.monitor.control
+    starts.note_first(task, context)
     with control.limited(hard, soft, SoftTimeLimitExceeded):
         traced = tracer.call(task, request)
     if traced.state != states.FAILURE or attempt.is_failure_handled:
@@ -180,7 +184,9 @@ def report_failure(context: RunContext, error: BaseException) -> None:
         if not attempt.is_failure_handled:
             _fail(attempt, error)
     finally:
-        state = {**(context.state or {}), "failures": context.running.lease.failures + 1}
+        lease = context.running.lease
+        # With the mark, because the failure itself may never be stored.
+        state = {**(context.state or {}), **starts.mark(lease), "failures": lease.failures + 1}
         with suppress(StaleClaim), payloads.lifted_size_limit():
             context.checkpoint(state if attempt.result is None else state | {"result": attempt.result})
 
@@ -202,14 +208,10 @@ def _message(context: RunContext, first: Any) -> Message:
     # Only an operator's retry lowers the count of failures. The task then has all of its retries again.
     # A task that had only polled has no count to lower. It shows by a failure that is no longer counted.
     lease = context.running.lease
-    has_failed_since = "failed_at" in state and state["failed_at"] != _last_failed_at(lease.errors)
+    has_failed_since = "failed_at" in state and state["failed_at"] != starts.last_failed_at(lease)
     if lease.failures < state.get("failures", 0) or (has_failed_since and not lease.failures):
         return message.with_headers(retries=0, expires=None)
     return message
-
-
-def _last_failed_at(records: Any) -> str | None:
-    return next((record["at"] for record in reversed(records) if "at" in record), None)
 
 
 def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
@@ -258,7 +260,7 @@ def _go_on(
     is_retry = not is_poll and message.nesting == attempt.message.nesting
     # Failures are not counted beyond the run's limit, because Celery's `max_retries` decides.
     if error is None or not is_retry or lease.failures >= lease.retry_limit:
-        state["failed_at"] = _last_failed_at(lease.errors)
+        state["failed_at"] = starts.last_failed_at(lease)
         raise AttemptEnded(
             runs.Snoozed(running.lease, delay=delay, state=state, consumed=running.taken, route=route)
         )

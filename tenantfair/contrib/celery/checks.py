@@ -181,8 +181,9 @@ def _unused_code(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
             yield _no_effect(
                 f"The Request or Strategy of {name}", "Use the task's hooks, such as on_failure."
             )
-    if once := sorted(name for name, task in tasks.items() if task.reject_on_worker_lost is False):
-        hint = "A dead worker's task starts again. Make it safe to repeat."
+    late = {name: task for name, task in tasks.items() if task.acks_late}
+    if once := sorted(name for name, task in late.items() if task.reject_on_worker_lost is False):
+        hint = "With acks_late, a dead worker's task starts again. Make it safe to repeat."
         yield _no_effect(f"reject_on_worker_lost=False, as in {once[0]},", hint)
     for name, command in sorted(Panel.data.items()):
         if not command.__module__.startswith("celery."):

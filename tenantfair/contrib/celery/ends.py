@@ -15,7 +15,7 @@ from django.db.models import Case, TextField, Value, When
 from kombu import serialization
 
 from tenantfair import databases, runs
-from tenantfair.contrib.celery import canvas, current, options, tracer
+from tenantfair.contrib.celery import canvas, current, options, starts, tracer
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
 from tenantfair.contrib.celery.tasks import task_named
 from tenantfair.core import payloads
@@ -70,7 +70,9 @@ def note_poisoned(run_id: UUID, alias: str) -> None:
     run = rows.only("task_path", "tenant_id", "queue_name", "state", "failures").first()
     if run is None or run.task_path == PREFIX + _ANNOUNCE or not isinstance(run.state or {}, dict):
         return
-    rows.update(state={**(run.state or {}), "failures": run.failures + 1})
+    state = {**(run.state or {}), "failures": run.failures + 1}
+    state.pop(starts.MARK, None)
+    rows.update(state=state)
     enqueue_own(_ANNOUNCE, [str(run_id), alias], run.tenant_id, run.queue_name, using=alias)
 
 
@@ -115,8 +117,20 @@ def announce_poisoned(own: Task, run_id: str, alias: str) -> None:
 def fail(app: Celery, message: Message, error: BaseException) -> None:
     """Store a failure and call the error callbacks, and the hooks if the app has the task."""
     if (task := app.tasks.get(message.name)) is not None:
-        tracer.fail(task, tracer.readable_request(task, message), error)
+        request = tracer.readable_request(task, message)
+        if isinstance(error, WorkerLostError) and _has_sent_next_step(message, request.get("chain")):
+            request["chain"] = None  # only the outcome was lost, so those steps go on
+        tracer.fail(task, request, error)
         return
-    request = Context(tracer.readable_request(app.tasks[_ANNOUNCE], message))
+    context = Context(tracer.readable_request(app.tasks[_ANNOUNCE], message))
     with backlog.exempt():
-        app.backend.mark_as_failure(message.task_id, error, request=request if hooks.may_call() else None)
+        app.backend.mark_as_failure(message.task_id, error, request=context if hooks.may_call() else None)
+
+
+def _has_sent_next_step(message: Message, chain: list[Any] | None) -> bool:
+    for task_id in canvas.step_ids((chain or [])[-1:], members=True)[:1]:
+        with suppress(RunNotFound):
+            step = runs.get(run_id_of(task_id), using=run_defaults(task_named(_ANNOUNCE)).database)
+            # The run of a replaced task has the id of a step that it is still waiting for.
+            return str(step.args[0].get("sender")).startswith(f"{message.run_id}/")
+    return False

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
 from typing import Any, Final
@@ -89,6 +89,20 @@ class TaskSessions:
             # Removed last, so that `disconnect_waiting()` can also cut a reset that waits for the server.
             running.by_thread.pop(self._thread, None)
             self._end_turn()
+
+    @contextmanager
+    def lending(self, connection: Any) -> Iterator[None]:
+        """Take back the session that the block opens before the task is called."""
+        was_open = connection.connection is not None
+        try:
+            yield
+        finally:
+            # The task may choose its own settings before it connects, or need no connection for hours.
+            if not was_open:
+                self._take_back(connection)
+                self.opened[:] = [each for each in self.opened if each is not connection]
+                if not self.opened:
+                    self._end_turn()
 
     def _open_session(
         self, connection: Any, settings: dict[str, Any], connect: Callable[..., Any], params: dict[str, Any]

@@ -199,6 +199,23 @@ def test_a_success_that_celery_has_stored_is_not_failed_by_the_limit_afterwards(
     assert calls == ["before_start", "on_success", "after_return SUCCESS"]
 
 
+@pytest.mark.parametrize(
+    ("options", "seconds"),
+    [
+        ({"soft_time_limit": 600}, 660),
+        ({"soft_time_limit": 60}, 120),
+        ({"soft_time_limit": 30}, 60),
+        ({"soft_time_limit": 600, "time_limit": 610}, 610),
+    ],
+)
+def test_the_default_timeout_counts_from_a_longer_soft_limit(settings, options, seconds):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"DEFAULT_TIMEOUT": 60}
+    monitor = LeaseMonitor()
+    hooked.apply_async(**options)
+    assert isinstance(execute(lease(), monitor=monitor), runs.Completed)
+    assert monitor.control.timeout == seconds
+
+
 def test_an_error_after_the_limit_is_reported_as_the_limit():
     hooked.apply_async(("value",), time_limit=1e-9)
     assert execute(lease()).error["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"

@@ -178,7 +178,8 @@ def test_a_group_can_be_saved_restored_and_deleted():
     assert app.GroupResult.restore(result.id, app=app) is None
 
 
-def test_a_repeated_attempt_sends_its_callback_and_its_next_step_once():
+def test_a_repeated_attempt_sends_its_callback_and_its_next_step_once(monkeypatch):
+    monkeypatch.setattr(echo, "acks_late", True)
     first = echo.s(1)
     first.link(echo.si("callback"))
     chain(first, echo.si("next"))()

@@ -82,6 +82,7 @@ def test_a_setting_that_does_not_work_as_before_is_reported(conf, name, value, e
 )
 def test_an_option_of_a_task_without_effect_is_reported(monkeypatch, name, value):
     monkeypatch.setattr(note, name, value)
+    monkeypatch.setattr(note, "acks_late", True)
     assert ids() == ["W203"]
 
 

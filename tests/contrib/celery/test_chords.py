@@ -149,7 +149,9 @@ def test_a_chord_that_fails_before_its_batch_ends_calls_its_error_callback_once(
 
 
 @pytest.mark.parametrize("crashes_at", range(6))
-def test_no_step_runs_again_because_the_one_before_it_does(crashes_at):
+def test_no_step_runs_again_because_the_one_before_it_does(crashes_at, monkeypatch):
+    for each in (echo, total):
+        monkeypatch.setattr(each, "acks_late", True)
     # The runs are the first step, two members, the batch's end, the join and the body.
     result = chain(echo.si("first"), group(numbers(2)), total.s())()
     for _ in range(crashes_at):

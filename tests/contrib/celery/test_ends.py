@@ -219,6 +219,7 @@ class Tomorrow(datetime):
     [("echo", True, "SUCCESS"), ("second_time", True, "SUCCESS"), ("second_time", False, "REVOKED")],
 )
 def test_a_message_expires_only_before_its_first_start(task, has_started, state, monkeypatch):
+    monkeypatch.setattr(app.tasks[task], "acks_late", True)
     result = app.tasks[task].apply_async([1], expires=600)
     if task == "second_time":
         drain()

@@ -71,7 +71,7 @@ def quiet():
     note("quiet")
 
 
-@app.task(name="member", bind=True)
+@app.task(name="member", bind=True, acks_late=True)
 def member(self, number, kills_worker=False):
     if kills_worker and not self.request.delivery_info["redelivered"]:
         os.kill(os.getpid(), signal.SIGKILL)
@@ -104,3 +104,28 @@ def wait(gate):
 @app.task(name="await_subtask", base=Noting)
 def await_subtask():
     quiet.delay().get(disable_sync_subtasks=False)
+
+
+def _work(task, seconds, gate):
+    note("begin", task=task.request.id)
+    if gate:
+        note("held")
+        with open(gate, "rb", buffering=0) as fifo:
+            fifo.read(1)
+    connection.cursor().execute("SELECT pg_sleep(%s)", [seconds])
+    time.sleep(seconds)
+
+
+@app.task(name="charge", bind=True)
+def charge(self, seconds, gate=None):
+    _work(self, seconds, gate)
+
+
+@app.task(name="repeatable", bind=True, acks_late=True)
+def repeatable(self, seconds, gate=None):
+    _work(self, seconds, gate)
+
+
+@app.task(name="note_failure")
+def note_failure(request, error, traceback):
+    note("errback", task=request.id, error=type(error).__name__)

@@ -46,7 +46,12 @@ async def mail_query_and_await(count, folder):
             await asyncio.sleep(0.1)
 
 
-@app.task(name="mail_and_query")
+@app.task(name="mail_and_query", acks_late=True)
 def mail_and_query_in_celery():
     note("mail")
     Run.objects.exists()
+
+
+@app.task(name="mail_once")
+def mail_once():
+    mail_and_query_in_celery()

@@ -78,7 +78,8 @@ def test_a_hard_limit_fails_a_blocked_task_once_and_celery_hears_of_it(stage):
     assert until(lambda: noted(stage, "quiet", "is_child"), "another tenant's task runs") == [(False,)]
 
 
-def test_a_celery_task_that_crashes_is_isolated_and_set_aside(stage):
+def test_a_task_with_acks_late_that_crashes_is_isolated_and_set_aside(stage, monkeypatch):
+    monkeypatch.setenv("PROCESS_CELERY", '{"task_acks_late": true}')
     send(stage, "hang.delay('segfault')")
     stage.start_worker("--processes", "1")
 
@@ -87,6 +88,17 @@ def test_a_celery_task_that_crashes_is_isolated_and_set_aside(stage):
     )
 
     assert stage.workers[0].said().count(" started on ") == 2
+
+
+@pytest.mark.parametrize("pool", ["threads", "processes"])
+def test_a_task_without_acks_late_that_crashes_fails_with_its_error_callback(stage, pool):
+    send(stage, "hang.apply_async(['segfault'], link_error=errback.s())")
+    stage.start_worker(f"--pool={pool}", "--concurrency=2")
+
+    stage.until_all("failed")
+
+    assert noted(stage, "failure", "error") == [("WorkerLostError",)]
+    assert [error.partition("(")[0] for (error,) in noted(stage, "errback", "error")] == ["WorkerLostError"]
 
 
 def test_a_chord_behind_a_chain_goes_on_at_a_cap_of_one_after_a_kill(make_stage):

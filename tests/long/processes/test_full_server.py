@@ -177,6 +177,22 @@ def test_one_free_connection_serves_all_that_wait(stage, monkeypatch, place, con
     assert mails_and_failures(stage) == (12, 0)
 
 
+def test_a_celery_task_without_acks_late_waits_before_it_begins(stage):
+    stage.tenantfair |= {"CELERY": {"APP": "tests.long.processes.mail_tasks.app"}, "SHARE": "starts"}
+    send(stage, *["app.send_task('mail_once', countdown=3600)"] * 12)
+    worker = stage.start_worker("--concurrency=12")
+    stage.until_completed(*stage.enqueue("loop_tasks.apart"))
+    until(lambda: sessions(stage) == 4, "the worker has its own connections")
+    stage.query("ALTER ROLE shop CONNECTION LIMIT 1")
+    stage.query("UPDATE tenantfair_run SET wake_at = now() WHERE finished_at IS NULL")
+    until(lambda: waits(worker) >= 5, "they wait")
+    assert stage.ledger.events("mail") == []
+
+    stage.query("ALTER ROLE shop CONNECTION LIMIT 5")
+
+    assert mails_and_failures(stage) == (12, 0)
+
+
 def test_a_coroutine_that_awaits_gives_the_only_connection_up(stage):
     stage.tenantfair["RESERVE_PROCESS"] = False
     stage.start_worker("--event-loop", "--concurrency=100")

@@ -275,4 +275,10 @@ MUTANTS = (
         ),
         "claim/shares/test_rules.py::test_a_tenants_imports_cost_it_no_turn_at_a_rate[reserve_process]",
     ),
+    Mutant(
+        "celery-begins-once",
+        "A Celery task without acks_late does not begin twice.",
+        PythonFunction("tenantfair.contrib.celery.starts.note_first", "_may_repeat(task)", "True"),
+        "contrib/celery/test_starts.py::test_a_task_that_has_begun_fails_until_an_operator_retries_it",
+    ),
 )

@@ -1,0 +1,87 @@
+"""Keeps a task without `acks_late` from beginning twice.
+
+Just before it begins, its run's state gets a mark, as Celery's worker acknowledges the message then. The
+count of claims cannot tell, because a worker may die with runs that it has claimed and not begun.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable
+from datetime import timedelta
+from functools import partial
+from typing import Any, Final
+
+from celery import Task
+from celery.exceptions import WorkerLostError
+from django.db import InterfaceError, OperationalError, connections
+
+from tenantfair import runs
+from tenantfair.claim.records import Lease
+from tenantfair.exceptions import StaleClaim
+from tenantfair.execution import RunContext
+from tenantfair.execution.context import AttemptEnded
+from tenantfair.execution.sessions import task as sessions
+from tenantfair.execution.sessions.other_connections import on_other_connections
+from tenantfair.runs.attempts.leases import add_to_state
+
+logger = logging.getLogger("tenantfair.execution")
+
+# Its value is the time of the run's last failure before the start. The state of a next message lacks it.
+MARK: Final = "began_after"
+# These of Celery's own tasks call the project's. The others are safe to repeat.
+_CALLING: Final = ("celery.map", "celery.starmap")
+_DELAY: Final = timedelta(seconds=1)
+
+
+def last_failed_at(lease: Lease) -> str | None:
+    """Return when the run's last stored failure was. Crashes have no time."""
+    return next((record["at"] for record in reversed(lease.errors) if "at" in record), None)
+
+
+def mark(lease: Lease) -> dict[str, Any]:
+    """Return what the state holds once the run's present message has begun."""
+    return {MARK: last_failed_at(lease)}
+
+
+def refuse_second(task: Task, context: RunContext) -> None:
+    """Raise `WorkerLostError` if the task has begun before, and may not begin again."""
+    state, lease = context.state or {}, context.running.lease
+    if MARK not in state or _may_repeat(task):
+        return
+    # A failure was stored since, and only an operator's retry resets their count.
+    if lease.failures or last_failed_at(lease) in (None, state[MARK]):
+        raise WorkerLostError("the task had begun, and without acks_late it does not start again")
+
+
+def note_first(task: Task, context: RunContext) -> None:
+    """Commit the mark, or else end the attempt."""
+    if _may_repeat(task):
+        return
+    lease, alias = context.running.lease, context.running.using
+    try:
+        _commit(alias, partial(add_to_state, lease, mark(lease), using=alias))
+    except StaleClaim:
+        raise AttemptEnded(runs.Released(lease, started=True)) from None  # the outcome is dropped
+    except (OperationalError, InterfaceError) as error:
+        logger.warning(
+            "Run %s is postponed: its start cannot be saved (%s)", lease.run_id, type(error).__name__
+        )
+        # With the earlier state, because the mark may have been committed.
+        raise AttemptEnded(runs.Snoozed(lease, delay=_DELAY, state=lease.state)) from error
+
+
+def _commit(alias: str, write: Callable[[], None]) -> None:
+    """Call `write` outside any transaction of the backend's, and leave the task's connection as it was."""
+    if (own := sessions.running.by_thread.get(threading.get_ident())) is None:
+        write()  # under `drain()`, only the test's transaction may see the run
+    elif connections[alias].in_atomic_block:
+        on_other_connections(write)
+    else:
+        with own.lending(connections[alias]):
+            write()
+
+
+def _may_repeat(task: Task) -> bool:
+    return bool(task.acks_late) or (task.name.startswith("celery.") and task.name not in _CALLING)

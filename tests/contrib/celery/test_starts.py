@@ -1,0 +1,227 @@
+"""Without `acks_late`, a task that has begun never starts again by itself. One that had not begun does."""
+
+import os
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import pytest
+from celery import chain, chord
+from celery.exceptions import ChordError, WorkerLostError
+from django.db import OperationalError, connection, connections, transaction
+from django.db.models.functions import Now
+
+from tenantfair import claim, policy, runs
+from tenantfair.backend import TenantFairBackend
+from tenantfair.contrib.celery import starts
+from tenantfair.exceptions import TaskTimeout
+from tenantfair.execution import AttemptEnded, execute
+from tenantfair.execution.execute import fail_attempt
+from tenantfair.models import Run
+from tenantfair.testing import drain
+from tenantfair.worker import Worker
+from tests.contrib.celery import stored
+from tests.contrib.celery.stored import app, calls, echo, stored_project, total  # noqa: F401
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+DIED = {"exception_class_path": "tenantfair.exceptions.ProcessDied", "traceback": ""}
+# What may become of an attempt whose own outcome is not stored.
+LOSSES = {
+    "a crash": lambda lease: runs.finish([runs.Crashed(lease, DIED)]),
+    "a dead worker": lambda lease: Run.objects.filter(run_id=lease.run_id).update(
+        claimed_at="2000-01-01 00:00Z"
+    ),
+    "a drain or an outage": lambda lease: runs.finish(
+        [runs.Released(lease, started=False, interrupted=True)]
+    ),
+    "an interrupt": lambda lease: runs.interrupt(lease.run_id),
+}
+every_loss = pytest.mark.parametrize("lose", LOSSES.values(), ids=LOSSES)
+
+
+@app.task(name="charge", bind=True)
+def charge(self, polls=0):
+    calls.append("charge")
+    if self.request.retries < polls:
+        raise self.retry(exc=KeyError(), countdown=0)
+    return 1
+
+
+@app.task(name="tell of the loss")
+def errback(request, error, traceback):
+    calls.append(type(error).__name__)
+
+
+def claimed():
+    policy.synchronize()
+    Run.objects.exclude(wake_at=None).update(wake_at=Now())
+    (lease,) = claim.claim_due(1).leases
+    return lease
+
+
+def begun():
+    """Return the lease of an attempt that gets as far as its task's function, and no further."""
+
+    def die(task, request):
+        calls.append("charge")
+        raise AttemptEnded(runs.Released(lease, started=True))
+
+    lease = claimed()
+    with patch("tenantfair.contrib.celery.tracer.call", die):
+        execute(lease)
+    return lease
+
+
+def work():
+    Run.objects.exclude(wake_at=None).update(wake_at=Now())
+    drain()
+
+
+@every_loss
+def test_a_task_that_has_begun_fails_until_an_operator_retries_it(lose):
+    result = charge.apply_async(link_error=errback.s())
+    for _ in range(2):
+        lose(begun())
+        work()
+        assert (runs.get(result.id).state, calls) == ("failed", ["charge", "WorkerLostError"])
+        assert isinstance(app.AsyncResult(result.id).result, WorkerLostError)
+        calls.clear()
+        runs.retry(result.id)
+
+    work()
+
+    assert (app.AsyncResult(result.id).state, calls) == ("SUCCESS", ["charge"])
+
+
+@every_loss
+def test_a_task_that_was_only_claimed_starts_as_usual(lose):
+    result = charge.delay()
+    lose(claimed())
+    work()
+    assert (result.state, calls) == ("SUCCESS", ["charge"])
+
+
+@every_loss
+def test_with_acks_late_it_starts_again(lose, monkeypatch):
+    monkeypatch.setattr(charge, "acks_late", True)
+    result = charge.delay()
+    lose(begun())
+    work()
+    assert (result.state, calls) == ("SUCCESS", ["charge"] * 2)
+
+
+@pytest.mark.parametrize(("get", "state"), [(claimed, "SUCCESS"), (begun, "FAILURE")])
+def test_each_retry_of_celerys_may_begin_once(get, state):
+    result = charge.delay(polls=1)
+    runs.finish([execute(claimed())])
+    LOSSES["a crash"](get())
+    work()
+    assert (result.state, calls) == (state, ["charge"] * 2)
+
+
+def test_a_failure_that_was_not_stored_is_not_taken_for_an_operators_retry():
+    result = charge.delay()
+    lease = begun()
+    # A worker reports a killed task process with the lease as it was claimed.
+    assert isinstance(fail_attempt(lease, TaskTimeout("late"), using="default", worker_id="w"), runs.Failed)
+    LOSSES["a dead worker"](lease)
+    work()
+    assert (result.state, calls) == ("FAILURE", ["charge"])
+
+
+def test_an_operator_can_retry_a_poisoned_run(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"MAX_ATTEMPTS": 1}
+    result = charge.delay()
+    LOSSES["a crash"](begun())
+    work()
+    assert runs.get(result.id).state == "poisoned"
+    runs.retry(result.id)
+    work()
+    assert (app.AsyncResult(result.id).state, calls) == ("SUCCESS", ["charge"] * 2)
+
+
+def test_a_lost_member_fails_its_chord_and_a_lost_step_its_chain():
+    gathered = chord([charge.s()], total.s())()
+    LOSSES["a crash"](begun())
+    work()
+    chained = chain(charge.s(), echo.s())()
+    LOSSES["a crash"](begun())
+    work()
+    assert [type(each.result) for each in (gathered, chained)] == [ChordError, WorkerLostError]
+    assert calls == ["charge"] * 2
+
+
+@pytest.mark.parametrize("lost_first", [False, True])
+def test_a_step_that_was_sent_before_the_loss_goes_on(lost_first):
+    result = chain(charge.s(), echo.si("next").set(countdown=60))()
+    lease = stored.attempt().lease
+    if not lost_first:
+        Run.objects.exclude(run_id=lease.run_id).update(wake_at=Now())
+        drain()
+    runs.interrupt(lease.run_id)
+    drain()
+    work()
+    assert (result.state, calls) == ("SUCCESS", ["charge", ("acme", "next")])
+
+
+def test_the_tasks_that_starmap_calls_do_not_begin_again():
+    result = charge.starmap([()]).delay()
+    LOSSES["a crash"](begun())
+    work()
+    assert (result.state, calls) == ("FAILURE", ["charge"])
+
+
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_a_start_whose_mark_is_not_confirmed_is_postponed(is_saved):
+    def unanswered(*args, save=starts.add_to_state, **kwargs):
+        if is_saved:
+            save(*args, **kwargs)
+        raise OperationalError
+
+    result = charge.delay()
+    with patch.object(starts, "add_to_state", unanswered):
+        runs.finish([execute(claimed())])
+    assert calls == []
+    work()
+    assert (result.state, calls) == ("SUCCESS", ["charge"])
+
+
+def test_a_worker_that_has_lost_the_run_does_not_begin_it():
+    charge.apply_async(link_error=errback.s())
+    runs.interrupt((lease := claimed()).run_id)
+    execute(lease)
+    assert calls == []
+
+
+@app.task(name="look at the start", bind=True)
+def look(self):
+    is_connected = connection.connection is not None
+    with patch.dict(os.environ, PGAPPNAME="of the task"), connection.cursor() as cursor:
+        cursor.execute("SHOW application_name")
+        (name,) = cursor.fetchone()
+    other = connections.create_connection("default")
+    with other.cursor() as cursor:
+        cursor.execute("SELECT state ? 'began_after' FROM tenantfair_run")
+        (is_committed,) = cursor.fetchone()
+    other.close()
+    return [is_committed, is_connected, name]
+
+
+def test_the_mark_is_committed_and_leaves_the_task_its_own_connection():
+    result = look.delay()
+    Worker(until_idle=True).run()
+    assert result.result == [True, False, "of the task"]
+
+
+class InTransaction(TenantFairBackend):
+    @contextmanager
+    def attempt_context(self, tenant_id):
+        with transaction.atomic():
+            yield
+
+
+def test_the_mark_does_not_wait_for_a_backends_transaction(settings):
+    settings.TASKS = {"default": {"BACKEND": f"{__name__}.InTransaction"}}
+    result = look.delay()
+    Worker(until_idle=True).run()
+    assert result.result[0] is True

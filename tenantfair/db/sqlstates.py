@@ -86,13 +86,12 @@ def is_unavailable(error: BaseException) -> bool:
 
 def is_refusal(error: BaseException) -> bool:
     """Return whether `error` or one of its causes says that no connection was left."""
-    return any(map(_is_refusal, driver_errors(error)))
-
-
-def _is_refusal(error: psycopg.Error) -> bool:
-    if error.sqlstate is not None:
-        return error.sqlstate == TOO_MANY_CONNECTIONS
-    return any(text in str(error) for text in _REFUSALS)
+    return any(
+        each.sqlstate == TOO_MANY_CONNECTIONS
+        if each.sqlstate
+        else any(text in str(each) for text in _REFUSALS)
+        for each in driver_errors(error)
+    )
 
 
 def is_denied(error: BaseException) -> bool:

@@ -18,7 +18,7 @@ from tenantfair.compat import task
 from tenantfair.db import internals
 from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.sessions import pools, turns, waiting
+from tenantfair.execution.sessions import pools, waiting
 from tenantfair.models import Run
 from tenantfair.runs import Retry
 from tenantfair.worker import Worker
@@ -215,7 +215,7 @@ def use(alias: str) -> None:
 def test_a_run_that_waits_for_a_hanging_tasks_turn_is_logged_once_and_starts_once(
     pooled, monkeypatch, caplog
 ):
-    monkeypatch.setattr(turns, "_QUIET_SECONDS", 0)
+    monkeypatch.setattr(waiting, "QUIET_SECONDS", 0)
     for each in (HAS_TURN, MAY_END, STARTS):
         each.clear()
     pooled({"min_size": 1}, "other")
@@ -321,12 +321,25 @@ def test_tasks_wait_while_the_pool_opens_their_connections(pooled, limit):
     assert outcomes() == {("completed", 0, 1)}
 
 
+def test_a_task_outwaits_the_timeout_of_a_pool_that_another_thread_has_emptied(pooled, monkeypatch):
+    monkeypatch.setattr(waiting, "QUIET_SECONDS", 0.3)
+    pooled({"min_size": 1, "timeout": 0.1}, "other")
+    (pool := connections["other"].pool).open(wait=True)
+
+    with closing(Attempts()) as attempts:
+        with pool.connection():
+            held = attempts.start(lambda: connections["other"].ensure_connection() or "connected")
+            until(lambda: held.monitor.control.has_waited, "it has waited for longer than the timeout")
+
+        assert attempts.result() == "connected"
+
+
 def test_the_pools_timeout_still_ends_the_wait_for_a_server_that_is_away(pooled, tmp_path):
     options = pooled({"timeout": 0.2}, "other", HOST=str(tmp_path))
     options.pop("host", None)
 
     def connect():
-        with pytest.raises(OperationalError, match=r"after 0\.20 sec"):
+        with pytest.raises(OperationalError, match="No such file"):
             connections["other"].ensure_connection()
 
     with one_slot() as slot:

@@ -22,9 +22,9 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from tenantfair.conf import get_settings
 from tenantfair.db import internals, sqlstates
-from tenantfair.execution.control import CallControl, TaskInterrupted
 from tenantfair.execution.sessions.store import IDLE_SECONDS
 from tenantfair.execution.sessions.turns import Turns
+from tenantfair.execution.sessions.waiting import QUIET_SECONDS
 
 # The size of a psycopg pool for which none is given.
 _DEFAULT_SIZE: Final = 4
@@ -95,42 +95,27 @@ def open_on_demand() -> None:
         options["pool"] = _fitted(stated, 1, 1) | sizes
 
 
-def get_patiently(
-    connection: Any, connect: Callable[..., Any], params: dict[str, Any], control: CallControl
-) -> Any:
-    """Return `connect(params)`, which takes a session from the pool. Raise the server's refusal at once.
+def get_session(connection: Any, connect: Callable[..., Any], params: dict[str, Any], began_at: float) -> Any:
+    """Return `connect(params)`, which takes a session from the pool, or soon raise a refusal.
 
-    A pool grows by one session at a time, so the last of many tasks can wait longer than the pool's timeout
-    although the server answers. The timeout still ends a wait during which the pool got no further.
+    The pool's timeout ends the wait only if the server is away. It counts from `began_at`.
     """
-    pool, was_asked = connection.pool, control.is_asked
-    begun, moved_at = _sessions_begun(pool), time.monotonic()
-    while True:
-        try:
-            with internals.limited_pool_wait(connection, _STEP_SECONDS):
-                return connect(params)
-        except psycopg.OperationalError as error:
-            if pool.closed:
-                raise
-            if control.is_asked and not was_asked:
-                raise TaskInterrupted from None
-            if (now_begun := _sessions_begun(pool)) > begun:
-                begun, moved_at = now_begun, time.monotonic()
-            # A pool that has failed may be pausing, although the server has room again.
-            may_pause = pool.get_stats().get("connections_errors") and _has_room(params)
-            if time.monotonic() - moved_at >= pool.timeout + (_RECONNECT_SECONDS if may_pause else 0):
-                raise type(error)(f"couldn't get a connection after {pool.timeout:.2f} sec") from None
-
-
-def _has_room(params: dict[str, Any]) -> bool:
-    """Return whether the server can be reached, or raise its refusal. A pool keeps that answer to itself."""
+    pool = connection.pool
     try:
-        psycopg.connect(**params).close()
-    except psycopg.OperationalError as error:
-        if sqlstates.is_refusal(error):
+        with internals.limited_pool_wait(connection, _STEP_SECONDS):
+            return connect(params)
+    except psycopg.OperationalError:
+        if pool.closed:
             raise
-        return False
-    return True
+    waited = time.monotonic() - began_at
+    try:
+        if pool.get_stats().get("connections_errors"):  # a pool keeps the server's answer to itself
+            psycopg.connect(**params).close()
+    except psycopg.OperationalError as error:
+        if sqlstates.is_refusal(error) or waited >= pool.timeout:
+            raise
+    # A pool grows by one session at a time, so a short wait is usual. Without a reason it is not logged.
+    raise psycopg.errors.TooManyConnections("its pool has none free" if waited > QUIET_SECONDS else "")
 
 
 def small_pool_turns(alias: str) -> Turns | None:
@@ -141,12 +126,6 @@ def small_pool_turns(alias: str) -> Turns | None:
 def end_turn(thread: int) -> None:
     """Let another task use the small pools, after the task in `thread` has returned its sessions."""
     _turns.end(thread)
-
-
-def _sessions_begun(pool: Any) -> int:
-    """Return how many sessions the pool has opened or is opening."""
-    stats: dict[str, int] = pool.get_stats()
-    return stats.get("connections_num", 0) - stats.get("connections_errors", 0)
 
 
 class _Fitter:

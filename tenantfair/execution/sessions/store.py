@@ -74,7 +74,7 @@ class IdleSessions:
         # The cancellation of a stopped task's query may still be on its way.
         if not reuse.reset_for_next_task(connection, origin, self._targets) or is_stopped():
             return
-        if self._is_check_due(origin) and self._is_in_the_way(session, origin):
+        if self._is_in_the_way(session, origin):
             return
         with self._lock:
             if origin.opened_at > self._discarded_at and self._watch():
@@ -124,11 +124,10 @@ class IdleSessions:
             self._discarded_at = time.monotonic()
             self._close(lambda _: True)
 
-    def _is_check_due(self, origin: Origin) -> bool:
-        return time.monotonic() >= self._has_room_until.get(origin.target, 0.0)
-
     def _is_in_the_way(self, session: psycopg.Connection[Any], origin: Origin) -> bool:
-        """Ask the session whether its server is full."""
+        """Ask the session whether its server is full, unless that has had room lately."""
+        if time.monotonic() < self._has_room_until.get(origin.target, 0.0):
+            return False
         if is_full := reuse.finds_server_full(session):
             waiting.note_full(origin.target)
         else:
@@ -138,8 +137,8 @@ class IdleSessions:
     def _free_places(self) -> None:
         for idle in reversed(self._idle.copy()):
             # While tasks follow one another, their ends do the check.
-            is_unused = time.monotonic() >= idle.since + IDLE_SECONDS
-            if is_unused and self._is_check_due(idle.origin) and self._remove(idle):
+            due_at = max(idle.since + IDLE_SECONDS, self._has_room_until.get(idle.origin.target, 0.0))
+            if time.monotonic() >= due_at and self._remove(idle):
                 if self._is_in_the_way(idle.session, idle.origin):
                     idle.session.close()
                 else:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -110,7 +111,7 @@ class TaskSessions:
         if self.takes_turns:
             self._take_turn(connection.alias)
         if reuse.is_pooled(connection):
-            get = partial(pools.get_patiently, connection, connect, params, self._control)
+            get = partial(pools.get_session, connection, connect, params, time.monotonic())
             return self._wait_for(connection, get)
         if connection not in self.opened:  # or the task has closed it in order to get a new session
             current = connections.settings.get(connection.alias, settings)

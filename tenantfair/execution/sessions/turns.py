@@ -24,8 +24,6 @@ _SHORTEST_TURN: Final = 0.02
 # A waiting thread wakes this often to see whether its task was stopped, and less often in a long line.
 _CHECK_SECONDS: Final = 0.1
 _MOST_CHECKS_A_SECOND: Final = 2000
-# A shorter wait is usual, and is not logged.
-_QUIET_SECONDS: Final = 10.0
 _REASON: Final = "other tasks keep all connections that it may use"
 
 
@@ -118,7 +116,7 @@ class Turns:
                 turn.wakeup.clear()
             if is_first:
                 self.recall()
-            if time.monotonic() - began_at > _QUIET_SECONDS:
+            if time.monotonic() - began_at > waiting.QUIET_SECONDS:
                 waiting.log_once(turn.lease, turn.control, alias, _REASON)
             pause = max(_CHECK_SECONDS, len(self.waiting) / _MOST_CHECKS_A_SECOND)
             turn.wakeup.wait(_SHORTEST_TURN if is_first else pause)

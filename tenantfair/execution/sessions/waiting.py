@@ -30,6 +30,8 @@ T = TypeVar("T")
 log = EventLog(logging.getLogger("tenantfair.worker"))
 
 PATIENCE_SECONDS: Final = 600.0
+# A shorter wait for a turn or for a pool is usual, and is not logged.
+QUIET_SECONDS: Final = 10.0
 _PAUSE_SECONDS: Final = 0.5
 # A server counts as full for this long after the last sign of it.
 _FULL_SECONDS: Final = 2.0

@@ -56,7 +56,7 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
             raise
         # The cause is the driver's error, as for any database error of Django's: callers read its SQLSTATE.
         raise UniqueKeyBusy(f"{reason} while waiting for a unique key") from error.__cause__
-    if (caller := progress.current_meter()) is not None:
+    if (caller := progress.current_meter()) is not None and caller.run_id:
         own = [row for row in first if not row.debounce_key and runs[_identity(row)].run_id == caller.run_id]
         # A run follows its own as it does with a debounce.
         follow_ups.record(
@@ -70,7 +70,7 @@ def insert(database: Database, rows: Sequence[Columns]) -> list[Enqueued]:
     return [runs[_identity(row)] for row in rows]
 
 
-def _is_other_call(database: Database, row: Columns, run_id: UUID | None) -> bool:
+def _is_other_call(database: Database, row: Columns, run_id: UUID) -> bool:
     """Return whether a task enqueues itself for later or with other arguments. The same call would loop."""
     if row.delay or (row.run_after and row.run_after > database.now()):
         return True

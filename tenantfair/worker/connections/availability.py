@@ -185,26 +185,18 @@ class Availability:
             allowed = _MOST_EXCUSES
         else:
             allowed = int(disk_full or any(map(sqlstates.is_disconnect, signs)))
-        if not self._spend(lease, allowed):
-            return False
         with self._lock:
+            if self._excuses[lease.run_id] >= allowed:
+                return False
+            self._excuses[lease.run_id] += 1
+            if len(self._excuses) > _RUNS_REMEMBERED:
+                del self._excuses[next(iter(self._excuses))]
             self._failing.add(DISPATCHER)
             self.in_doubt = True
         message = "Run %s failed because of the database (%s); the attempt does not count as a failure"
         self.log.warning(
             "attempt_excused", message, lease.run_id, type(signs[0]).__name__, **run_facts(lease)
         )
-        return True
-
-    def _spend(self, lease: Lease, allowed: int) -> bool:
-        """Count one more excuse for the run; return False if it has had all that are `allowed`."""
-        spent = self._excuses
-        with self._lock:
-            if spent[lease.run_id] >= allowed:
-                return False
-            spent[lease.run_id] += 1
-            if len(spent) > _RUNS_REMEMBERED:
-                del spent[next(iter(spent))]
         return True
 
     def _is_down(self, disk_full: bool) -> bool:

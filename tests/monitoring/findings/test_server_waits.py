@@ -12,6 +12,8 @@ from tenantfair import monitoring, policy, runs
 from tenantfair.models import Run, WorkerStatus
 from tenantfair.monitoring import Thresholds, findings
 from tests.support.admin_pages import DASHBOARD_URL, page_of, partition_url, person
+from tests.support.db.refusals import allow, refused_role  # noqa: F401
+from tests.support.db.rows import connect
 from tests.support.factories import policy_in_force, worker_status
 from tests.support.monitoring.blockers import held_lock
 from tests.support.monitoring.figures import add_runs, ago
@@ -65,6 +67,27 @@ def test_all_name_the_holder_at_the_root_and_give_no_other_advice(admin_client, 
         assert "4 database sessions wait for a lock." in text
         assert f"pid {pid}, application 'migrate', idle in transaction, open for " in text
         assert [words for words in WRONG_ADVICE if words in text] == []
+
+
+def test_all_name_a_limit_on_the_workers_connections_while_it_is_reached(admin_client, refused_role):  # noqa: F811
+    running = Run.objects.exclude(claim_token=None).first().run_id
+    allow(refused_role, 2)
+    with connect(user=refused_role, password=refused_role, application_name="w"):
+        assert (causes()[1], runs.explain(running).waits_for) == (None, None)
+        allow(refused_role, 1)
+        alert = admin_client.get(DASHBOARD_URL).context["alerts"][0]
+        texts = [
+            health().splitlines()[0],
+            " ".join(alert),
+            str(runs.explain_tenant("globex")),
+            str(runs.explain(running)),
+        ]
+        for_customer = runs.explain(running, tenant_id="acme")
+
+    for text in texts:
+        assert "The database server is full, so tasks that need a connection wait for one." in text
+        assert [words for words in WRONG_ADVICE if words in text] == []
+    assert for_customer.waits_for is None
 
 
 @pytest.mark.parametrize("waiting", [0, 1, 2])

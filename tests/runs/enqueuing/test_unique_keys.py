@@ -438,7 +438,9 @@ def unfinished_notes():
 
 @concurrent
 @pytest.mark.parametrize("has_run", [False, True])
-@pytest.mark.parametrize("filters", [{}, {"task": None}, {"tenant_id": runs.ALL_TENANTS}], ids=list)
+@pytest.mark.parametrize(
+    "filters", [{}, {"task": None}, {"tenant_id": runs.ALL_TENANTS}], ids=["task", "any task", "any tenant"]
+)
 def test_of_two_overlapping_replacements_the_later_one_remains(has_run, filters):
     if has_run:
         replace("old")

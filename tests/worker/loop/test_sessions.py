@@ -11,7 +11,7 @@ from django.db.backends.signals import connection_created
 
 from tenantfair import runs
 from tenantfair.compat import task
-from tenantfair.execution.sessions import pools, turns
+from tenantfair.execution.sessions import pools, waiting
 from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tests.support.worker_parts import GATES, running, until
@@ -244,7 +244,7 @@ def test_a_run_that_waits_long_is_logged_once_and_starts_once(request, monkeypat
         request.getfixturevalue("wrapping")
     with running(Worker()):
         end = keep_share()
-        monkeypatch.setattr(turns, "_QUIET_SECONDS", 0)
+        monkeypatch.setattr(waiting, "QUIET_SECONDS", 0)
         run_id = enqueue(count)
         until(lambda: records(caplog, "connection_awaited"), "it waits")
         end()

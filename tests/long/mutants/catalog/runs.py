@@ -48,6 +48,18 @@ MUTANTS = (
         "runs/attempts/test_finishing.py::test_a_retry_past_the_limit_fails",
     ),
     Mutant(
+        "interruptions-bounded",
+        "A run that is interrupted again and again is poisoned in the end.",
+        SqlStatement("finish_runs", "THEN 'exhausted'", "THEN 'interrupted'"),
+        "runs/attempts/test_finishing.py::test_fifteen_interruptions_in_a_row_poison_a_run_and_its_retry_gets_as_many[5]",
+    ),
+    Mutant(
+        "replacement-wins",
+        "An enqueue repeats its transaction's cancel for a run that it has missed.",
+        PythonFunction("tenantfair.runs.enqueuing.replacing.makes_way", "cancel.repeat(run.run_id)", "pass"),
+        "runs/enqueuing/test_unique_keys.py::test_of_two_overlapping_replacements_the_later_one_remains[task-False]",
+    ),
+    Mutant(
         "crash-counts",
         "A crash keeps its start counted, so that the run is poisoned in the end.",
         SqlStatement("finish_runs", "held.step IN ('released', 'crashed')", "held.step = 'released'"),

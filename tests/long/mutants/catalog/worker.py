@@ -137,8 +137,8 @@ MUTANTS = (
         "outage-limit",
         "A run is excused a bounded number of times.",
         PythonFunction(
-            "tenantfair.worker.connections.availability.Availability._spend",
-            "spent[lease.run_id] += 1",
+            "tenantfair.worker.connections.availability.Availability.excuses",
+            "self._excuses[lease.run_id] += 1",
             "pass",
         ),
         "worker/connections/test_availability.py::test_a_run_that_meets_an_outage_at_every_start_is_excused_ten_times",

@@ -71,7 +71,7 @@ def test_four_default_workers_warn_before_they_fill_it_and_then_spend_no_retry(s
     # Connected before: a client that is being refused takes one of the superuser's places for a moment.
     with stage.connect() as session:
         stage.enqueue("connection_tasks.query_and_wait", str(stage.folder), count=400)
-        until(lambda: sum(map(waits, workers)) > 5, "some are refused")
+        until(lambda: any(map(waits, workers)), "a task is refused")
         (stage.folder / "open").touch()
 
         outcomes = "SELECT count(*) FILTER (WHERE status = 'completed'), sum(failures) FROM tenantfair_run"

@@ -96,7 +96,7 @@ def test_rounds_of_pruning_and_forwarding_have_jitter_and_the_survey_comes_late(
     assert [service._retention.step(), service._forwarder.step(), service._survey()] == [35, 1.75, 30.5]
 
 
-def test_only_the_retries_of_runs_have_another_source_of_jitter():
+def test_jitter_has_one_source():
     package = Path(tenantfair.__file__).parent
     users = [
         path.name
@@ -104,4 +104,4 @@ def test_only_the_retries_of_runs_have_another_source_of_jitter():
         if re.search(r"^(import|from) random\b", path.read_text("utf-8"), re.MULTILINE)
     ]
 
-    assert sorted(users) == ["jitter.py", "outcomes.py"]
+    assert sorted(users) == ["jitter.py"]

@@ -6,9 +6,9 @@ count of claims cannot tell, because a worker may die with runs that it has clai
 
 from __future__ import annotations
 
+import json
 import logging
 import threading
-from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
 from typing import Any, Final
@@ -19,12 +19,13 @@ from django.db import InterfaceError, OperationalError, connections
 
 from tenantfair import runs
 from tenantfair.claim.records import Lease
+from tenantfair.db import Database
 from tenantfair.exceptions import StaleClaim
 from tenantfair.execution import RunContext
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.sessions import task as sessions
 from tenantfair.execution.sessions.other_connections import on_other_connections
-from tenantfair.runs.attempts.leases import add_to_state
+from tenantfair.sql import statement
 
 logger = logging.getLogger("tenantfair.execution")
 
@@ -59,9 +60,9 @@ def note_first(task: Task, context: RunContext) -> None:
     """Commit the mark, or else end the attempt."""
     if _may_repeat(task):
         return
-    lease, alias = context.running.lease, context.running.using
+    lease = context.running.lease
     try:
-        _commit(alias, partial(add_to_state, lease, mark(lease), using=alias))
+        _commit_mark(lease, context.running.using)
     except StaleClaim:
         raise AttemptEnded(runs.Released(lease, started=True)) from None  # the outcome is dropped
     except (OperationalError, InterfaceError) as error:
@@ -72,14 +73,25 @@ def note_first(task: Task, context: RunContext) -> None:
         raise AttemptEnded(runs.Snoozed(lease, delay=_DELAY, state=lease.state)) from error
 
 
-def _commit(alias: str, write: Callable[[], None]) -> None:
-    """Call `write` outside any transaction of the backend's, and leave the task's connection as it was."""
+def _commit_mark(lease: Lease, alias: str) -> None:
+    """Write the mark outside any transaction of the backend's, and leave the task's connection as it was."""
+    params = {"run_id": lease.run_id, "claim_token": lease.claim_token, "keys": json.dumps(mark(lease))}
+    database, connection = Database(alias), connections[alias]
+
+    def write() -> None:
+        if not database.retried(partial(database.rows, "add_to_state", params)):
+            raise StaleClaim(lease.run_id)
+
     if (own := sessions.running.by_thread.get(threading.get_ident())) is None:
         write()  # under `drain()`, only the test's transaction may see the run
-    elif connections[alias].in_atomic_block:
+    elif connection.connection is not None and not connection.in_atomic_block:
+        write()  # the backend's context has connected
+    elif own.store.try_statement(connection, statement("add_to_state"), params):
+        return
+    elif connection.in_atomic_block:
         on_other_connections(write)
     else:
-        with own.lending(connections[alias]):
+        with own.lending(connection):
             write()
 
 

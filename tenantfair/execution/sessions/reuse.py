@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import os
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
@@ -148,6 +149,16 @@ def finds_server_full(session: psycopg.Connection[Any]) -> bool:
         limits = session.execute(statement("connection_limits"), {"workers": None}, prepare=False)
         return any(used >= allowed for _, allowed, used, _ in limits)
     return False
+
+
+def first_row(session: psycopg.Connection[Any], sql: str, params: Mapping[str, Any]) -> object:
+    """Return the first row of a statement, or None if it has none, fails or takes too long."""
+    try:
+        with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
+            row = session.execute(sql, params, prepare=False).fetchone()
+    except psycopg.Error:
+        return None
+    return None if deadline.expired else row
 
 
 def _reset(connection: Any, origin: Origin) -> bool:

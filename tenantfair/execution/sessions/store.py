@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -74,16 +74,41 @@ class IdleSessions:
         # The cancellation of a stopped task's query may still be on its way.
         if not reuse.reset_for_next_task(connection, origin, self._targets) or is_stopped():
             return
+        self._keep(session, origin, connection)
+
+    def try_statement(self, connection: Any, sql: str, params: Mapping[str, Any]) -> bool:
+        """Run a statement that leaves nothing in its session on an idle one, and so spare a reset.
+
+        Return whether it has returned a row. After False, it may or may not have run.
+        """
+        target = reuse.target_of(connection)
+        for idle in reversed(self._idle.copy()):
+            if idle.origin.target == target and not idle.origin.is_too_old and self._remove(idle):
+                is_kept = False
+                try:
+                    row = reuse.first_row(idle.session, sql, params)
+                    is_kept = row is not None and self._keep(idle.session, idle.origin)
+                    return row is not None
+                finally:
+                    if not is_kept:
+                        idle.session.close()
+        return False
+
+    def _keep(self, session: psycopg.Connection[Any], origin: Origin, connection: Any = None) -> bool:
+        """Make a session idle, and take it from its `connection`. Return False if it must be closed."""
         if self._is_in_the_way(session, origin):
-            return
+            return False
         with self._lock:
-            if origin.opened_at > self._discarded_at and self._watch():
+            if origin.opened_at <= self._discarded_at or not self._watch():
+                return False
+            if connection is not None:
                 connection.connection = None
-                self._idle[_Idle(session, origin)] = True
-                if origin.is_lasting:
-                    self._lasting_aliases.add(origin.alias)
-                elif origin.alias not in self._recent_aliases:
-                    self._recent_aliases = (origin.alias, *self._recent_aliases)[:_MOST_ALIASES]
+            self._idle[_Idle(session, origin)] = True
+            if origin.is_lasting:
+                self._lasting_aliases.add(origin.alias)
+            elif origin.alias not in self._recent_aliases:
+                self._recent_aliases = (origin.alias, *self._recent_aliases)[:_MOST_ALIASES]
+            return True
 
     def take(self, connection: Any) -> psycopg.Connection[Any] | None:
         """Remove and return the newest session for `connection`, if that is still good."""

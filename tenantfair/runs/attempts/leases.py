@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
@@ -63,14 +62,6 @@ def checkpoint(lease: Lease, state: Any, *, using: str | None = None) -> int:
     if not rows:
         raise StaleClaim(lease.run_id)
     return int(rows[0][0])
-
-
-def add_to_state(lease: Lease, keys: Mapping[str, Any], *, using: str | None = None) -> None:
-    """Add `keys` to a state that is a mapping or None, without a checkpoint. Raises `StaleClaim`."""
-    database = _database_of(lease, using)
-    params = {"run_id": lease.run_id, "claim_token": lease.claim_token, "keys": json.dumps(keys)}
-    if not database.retried(partial(_rows, database, "add_to_state", params)):
-        raise StaleClaim(lease.run_id)
 
 
 def by_database(

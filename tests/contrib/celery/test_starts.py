@@ -4,6 +4,7 @@ import os
 from contextlib import contextmanager
 from unittest.mock import patch
 
+import psycopg
 import pytest
 from celery import chain, chord
 from celery.exceptions import ChordError, WorkerLostError
@@ -16,6 +17,8 @@ from tenantfair.contrib.celery import starts
 from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution import AttemptEnded, execute
 from tenantfair.execution.execute import fail_attempt
+from tenantfair.execution.sessions import reuse
+from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.models import Run
 from tenantfair.testing import drain
 from tenantfair.worker import Worker
@@ -173,13 +176,13 @@ def test_the_tasks_that_starmap_calls_do_not_begin_again():
 
 @pytest.mark.parametrize("is_saved", [False, True])
 def test_a_start_whose_mark_is_not_confirmed_is_postponed(is_saved):
-    def unanswered(*args, save=starts.add_to_state, **kwargs):
+    def unanswered(*args, save=starts._commit_mark, **kwargs):
         if is_saved:
             save(*args, **kwargs)
         raise OperationalError
 
     result = charge.delay()
-    with patch.object(starts, "add_to_state", unanswered):
+    with patch.object(starts, "_commit_mark", unanswered):
         runs.finish([execute(claimed())])
     assert calls == []
     work()
@@ -201,7 +204,9 @@ def look(self):
         (name,) = cursor.fetchone()
     other = connections.create_connection("default")
     with other.cursor() as cursor:
-        cursor.execute("SELECT state ? 'began_after' FROM tenantfair_run")
+        cursor.execute(
+            "SELECT state ? 'began_after' FROM tenantfair_run WHERE run_id = %s", [self.request.id]
+        )
         (is_committed,) = cursor.fetchone()
     other.close()
     return [is_committed, is_connected, name]
@@ -211,6 +216,39 @@ def test_the_mark_is_committed_and_leaves_the_task_its_own_connection():
     result = look.delay()
     Worker(until_idle=True).run()
     assert result.result == [True, False, "of the task"]
+
+
+@app.task(name="name the session")
+def session_id():
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT pg_backend_pid()")
+        calls.append(cursor.fetchone()[0])
+
+
+def test_an_idle_session_writes_the_mark_and_serves_the_next_task(monkeypatch):
+    lent, lending = [], TaskSessions.lending
+    monkeypatch.setattr(TaskSessions, "lending", lambda *args: lent.append(1) or lending(*args))
+    for _ in range(3):
+        session_id.delay()
+    result = look.delay()
+    Worker(until_idle=True, concurrency=1).run()
+    assert (len(calls), len(set(calls)), len(lent), result.result[0]) == (3, 1, 1, True)
+
+
+def test_an_idle_session_that_has_died_costs_no_task():
+    session_id.delay()
+    result = look.delay()
+    first_row = reuse.first_row
+
+    def after_its_end(session, *args):
+        with psycopg.connect(os.environ["DATABASE_URL"]) as other:
+            other.execute("SELECT pg_terminate_backend(%s, 10000)", [session.info.backend_pid])
+        calls.append(first_row(session, *args))
+        return calls[-1]
+
+    with patch.object(reuse, "first_row", after_its_end):
+        Worker(until_idle=True, concurrency=1).run()
+    assert (calls[1:], result.result[0]) == ([None], True)
 
 
 class InTransaction(TenantFairBackend):

@@ -137,3 +137,9 @@ def told() -> list[tuple[str, str]]:
     """The name and the state of each end, in the order in which `tests.support.ends.mark` hears of them."""
     TOLD.clear()
     return TOLD
+
+
+@pytest.fixture
+def unshared_threads(settings):
+    """Let one tenant take all threads of a worker."""
+    settings.TENANTFAIR = settings.TENANTFAIR | {"SHARE": "starts"}

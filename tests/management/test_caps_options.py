@@ -40,7 +40,7 @@ def test_a_backlog_quota_is_set_shown_and_reset(settings):
     run("configure big --max-backlog unlimited")
     assert [" ".join(line.split()) for line in run("list")[0].splitlines()] == [
         "TENANT CAP VERSION MAX BACKLOG",
-        "(default) 10 1 -",
+        "(default) 100 1 -",
         "acme - 1 7",
         "big - 1 unlimited",
         "default max backlog: 50",
@@ -60,7 +60,7 @@ def test_a_scope_a_queue_and_the_domain_are_paused_listed_and_resumed():
     run("configure acme --weight 3")
     assert [" ".join(line.split()) for line in run("list")[0].splitlines()] == [
         "TENANT CAP VERSION WEIGHT PAUSED",
-        "(default) 10 3 - -",
+        "(default) 100 3 - -",
         "(tenantless) - 1 - yes",
         "acme - 2 3 yes",
         "all tenants are paused: nothing starts",
@@ -118,7 +118,7 @@ def test_inspect_shows_what_holds_a_tenant_back():
     make_runs("acme", 2)
     claim.claim_due(5, allow_in_transaction=True)
     until = policy.inspect("acme").held_until
-    _, header, row = run("", "tenantfair_inspect")[0].splitlines()
+    *_, header, row = run("", "tenantfair_inspect")[0].splitlines()
     assert header.split()[-5:] == ["RATE", "BURST", "HELD", "BY", "UNTIL"]
     assert row.split()[-4:] == ["1/h", "1", "rate_limited", until.isoformat(timespec="seconds")]
     (scope,) = json.loads(run("--format json", "tenantfair_inspect")[0])["scopes"]

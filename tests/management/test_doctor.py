@@ -142,7 +142,7 @@ def test_a_database_without_our_tables_exits_78() -> None:
 
 
 def test_settings_that_cannot_work_exit_78(settings: Any) -> None:
-    settings.TENANTFAIR = {"NO_SUCH_KEY": 1}
+    settings.TENANTFAIR = {"CONCURRENCY": 0}
 
     run(expected=78)
 

@@ -188,6 +188,7 @@ def test_the_role_that_serves_the_gauges_needs_no_further_right(monkeypatch, may
 
 @commits
 @pytest.mark.slow
+@pytest.mark.usefixtures("unshared_threads")
 def test_from_zero_workers_up_and_back():
     for _ in range(12):
         runs.enqueue(blocked, args=["autoscaled"], tenant_id="acme", queue_name="mail")

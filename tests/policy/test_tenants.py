@@ -168,7 +168,7 @@ def test_two_schemas_have_nothing_in_common(initialised: None) -> None:
         policy.put_override("acme", 4, using=alias)
         make_run("acme", using=alias)
 
-        assert policy.get_default().cap == 10
+        assert policy.get_default().cap == 100
         assert policy.inspect("acme").unfinished == 0
         assert policy.inspect_many(["acme"], using=alias)["acme"].unfinished == 1
 

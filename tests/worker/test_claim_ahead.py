@@ -171,6 +171,7 @@ class TestWorker:
         return [number for number in range(10) if GATES[f"{gate} {number} started"].is_set()]
 
     @pytest.mark.parametrize(("cap", "waiting"), [(10, 5), (3, 1)])
+    @pytest.mark.usefixtures("unshared_threads")
     def test_waiting_leases_keep_the_cap_and_start_in_order_as_threads_become_free(self, gate, cap, waiting):
         policy.put_override("a", cap)
         run_ids = self.enqueue(gate, 10)
@@ -219,6 +220,7 @@ class TestWorker:
         assert code.result() == EXIT_DRAINED
         assert sum(counted) == (1 if reason == "drain" else 6)
 
+    @pytest.mark.usefixtures("unshared_threads")
     def test_a_run_of_a_limited_queue_is_claimed_only_for_a_free_thread(self, gate):
         policy.limit_queue("default", cap=9)
         self.enqueue(gate, 10)
@@ -260,7 +262,7 @@ class TestWorker:
 
     @pytest.mark.slow
     def test_a_waiting_lease_gets_the_place_of_an_abandoned_thread(self, gate, settings):
-        settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 0.1}
+        settings.TENANTFAIR = settings.TENANTFAIR | {"STOP_GRACE": 0.1, "CANCEL_GRACE": 0.1}
         policy_in_force()
         stuck = runs.enqueue(slow_tasks.blocked, args=[gate], tenant_id="a")
         (behind,) = self.enqueue(gate, 1)

@@ -134,7 +134,7 @@ def test_max_tasks_counts_the_starts_on_all_databases():
 @pytest.mark.slow
 def test_one_database_can_fill_the_worker_and_each_then_sees_it_full(lasting_reservations):
     held = [runs.enqueue(meet, args=["fills the worker"], tenant_id="e") for _ in range(2)]
-    with running(worker(concurrency=2, worker_id="both")) as code:
+    with running(worker(concurrency=2, reserve=0, worker_id="both")) as code:
         until(lambda: all(runs.get(run).state == "claimed" for run in held), "both threads are busy")
         waiting = enqueue("acme", "e2")
         until(lambda: {runs.explain(run).reason for run in waiting} == {"workers_full"}, "both see it full")

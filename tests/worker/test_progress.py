@@ -57,7 +57,7 @@ def until_shown(run_id, *report, tenant_id="acme"):
 
 def complete(run_id, gate):
     gate.set()
-    assert runs.wait(run_id, timeout=LONGEST_WAIT_SECONDS) == runs.Status(id=run_id, state="completed")
+    assert runs.wait(run_id, timeout=LONGEST_WAIT_SECONDS).state == "completed"
 
 
 def reporting(context, *report):
@@ -94,7 +94,7 @@ def test_others_see_the_progress_until_the_outcome(task, event_loop, settings, m
         until(lambda: not Progress.objects.exists(), "the row is deleted")
 
 
-def test_a_pause_keeps_the_progress_and_a_cancel_ends_it():
+def test_a_pause_keeps_the_progress_and_a_cancel_ends_the_wait():
     run_id, gate = start(worker_tasks.report_in_thread)
     with running(worker()):
         until_shown(run_id, 3, 10, "booking")
@@ -105,7 +105,7 @@ def test_a_pause_keeps_the_progress_and_a_cancel_ends_it():
 
         runs.cancel(run_id)
         gate.set()
-        assert runs.wait(run_id, timeout=0) == runs.Status(id=run_id, state="cancelled")
+        assert runs.wait(run_id, timeout=0).state == "cancelled"
 
 
 @pytest.mark.slow

@@ -53,7 +53,7 @@ def cap():
         NEW,
         {"DEFAULT_RATE": "5/s"},
         {"DEFAULT_RATE": "9/s", "DEFAULT_BURST": 3},
-        {"SHARE": "slots"},
+        {"SHARE": "starts"},
         {"QUEUE_CAPS": {"default": 1}},
         {"QUEUE_TURNS": ["default"]},
         {"LEASE_SECONDS": 120},

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture
-def run():
+def run(unshared_threads):
     """A queued run of acme, whose group has 7 running."""
     policy_in_force()
     report_worker(threads=13, busy=13)

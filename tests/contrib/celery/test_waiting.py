@@ -76,6 +76,7 @@ def test_an_unknown_id_is_awaited_until_its_run_has_come_and_gone():
     ("threads", "cap", "other_tenant", "refusal"),
     [(2, 1, "acme", "only slot"), (1, 2, "acme", "only thread"), (2, 1, "other", None), (2, 2, "acme", None)],
 )
+@pytest.mark.usefixtures("unshared_threads")
 def test_a_task_may_wait_unless_it_keeps_the_other_from_starting(threads, cap, other_tenant, refusal):
     policy.synchronize()
     policy.put_override("acme", cap)

@@ -26,7 +26,6 @@ SCENES = {
     "unsplit": (1100, {"RESERVE_PROCESS": False}),
     "auto": (1100, {"RESERVE": "auto"}),
 }
-RESERVES = {"small": 3, "auto": 10}
 
 
 class Scene(Stage):
@@ -37,7 +36,7 @@ class Scene(Stage):
         server = SimpleNamespace(url=lambda name: f"{url.scheme}://{url.netloc}/{name}?{url.query}")
         super().__init__(server, connection.settings_dict["NAME"], folder)
         self.tenantfair = dict(settings)
-        self.reserve = RESERVES[settings.get("RESERVE", "small")]
+        self.reserve = 10 if settings.get("RESERVE") == "auto" else 3
         # The unreserved threads, but for the bystander's long run and one that a lender may keep.
         self.lent = THREADS - self.reserve - 2
         self.size, self.never, self.background = size, str(self.gate()), []

@@ -24,14 +24,10 @@ def test_it_needs_one_worker_process_and_at_most_ten_connections(tmp_path):
         counts.append(cursor.execute(OTHER_SESSIONS, [began]).fetchone()[0])
         return not Run.objects.exclude(status="completed").exists()
 
-    line, keys, counts = (
-        next(each.text for each in blocks(ROOT / "README.md") if "RESERVE_PROCESS" in each.text),
-        {},
-        [],
-    )
-    exec(line, {"TENANTFAIR": keys})
+    names, counts = {}, []
+    exec(next(each.text for each in blocks(ROOT / "README.md") if "RESERVE_PROCESS" in each.text), names)
     runs.enqueue_many(runs.NewRun(task=work, tenant_id=number % 25) for number in range(500))
-    with closing(Scene(tmp_path, 0, keys)) as scene, connection.cursor() as cursor:
+    with closing(Scene(tmp_path, 0, names["TENANTFAIR"])) as scene, connection.cursor() as cursor:
         (began,) = cursor.execute("SELECT now()").fetchone()
         scene.start_worker()
         scene.until(is_done, "all runs complete")

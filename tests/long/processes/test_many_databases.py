@@ -177,7 +177,7 @@ def test_a_server_that_hangs_while_its_tasks_have_all_threads(stages):
     default.tenantfair["HEARTBEAT_INTERVAL"] = 1
     gate, health = default.gate(), default.folder / "health"
     blocked = west.enqueue("query_after_gate", str(gate), "west", tenant="west-1", count=2)
-    worker = start_on_all(default, "--concurrency=2", f"--health-file={health}")
+    worker = start_on_all(default, "--concurrency=2", "--reserve=0", f"--health-file={health}")
     for run_id in blocked:
         west.until_started(run_id)
 

@@ -9,7 +9,7 @@ import pytest
     ("flags", "threads"), [((), 10), (("--processes=2",), 20)], ids=["alone", "supervised"]
 )
 def test_with_the_default_pool_every_thread_gets_a_connection(make_stage, flags, threads):
-    stage = make_stage(CONCURRENCY=10, DEFAULT_MAX_ACTIVE_RUNS=threads, LEASE_SECONDS=60)
+    stage = make_stage(CONCURRENCY=10, RESERVE=0, DEFAULT_MAX_ACTIVE_RUNS=threads, LEASE_SECONDS=60)
     stage.settings = "tests.long.processes.pooled"
     gate = stage.gate()
     run_ids = stage.enqueue("write", str(gate), count=threads)

@@ -25,7 +25,7 @@ BLOCKED = "SELECT pid FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND d
     ],
 )
 def test_a_standstill_and_a_cut_off_are_logged_with_the_line_of_each_task(make_stage, options, tasks):
-    stage = make_stage(CELERY={"APP": f"{MODULE}.app"}, DEFAULT_MAX_ACTIVE_RUNS=10, LEASE_SECONDS=60)
+    stage = make_stage(CELERY={"APP": f"{MODULE}.app"}, RESERVE=0, LEASE_SECONDS=60)
     stage.settings = "tests.long.processes.impatient"
     ids = [stage.enqueue(f"hanging_tasks.{task}", "secret")[0] for task in tasks if task != "mail"]
     if "mail" in tasks:
@@ -83,7 +83,7 @@ def until_all_say(stage, words, *kinds):
 
 
 def test_a_migration_that_waits_behind_a_long_transaction_is_traced_to_that(make_stage):
-    stage = make_stage(DEFAULT_MAX_ACTIVE_RUNS=10, LEASE_SECONDS=60)
+    stage = make_stage(RESERVE=0, LEASE_SECONDS=60)
     stage.query("CREATE TABLE orders ()")
     stage.start_worker()
     with stage.connect(application_name="report") as report, stage.connect() as migration:

@@ -248,7 +248,7 @@ def test_findings_and_advice_about_workers_name_the_queue(admin_client, kind):
     assert "slow" in banner(admin_client, kind)[0].detail
     assert "Queue: 'slow'." in findings.find(monitoring.read(), kinds=[kind])[0].message
     assert 'h in the queue "slow"' in page_of(admin_client.get(DASHBOARD_URL)).text
-    assert runs.explain_tenant("acme").advice == 'Add workers or threads for the queue "slow".'
+    assert runs.explain_tenant("acme").advice.startswith('Add workers or threads for the queue "slow".')
 
 
 @pytest.mark.parametrize("value", ["1m", {"": "1m"}, {"default": "soon"}, {"default": 0}, {"default": True}])

@@ -59,6 +59,7 @@ def test_the_state_of_a_run_that_is_not_due_comes_before_any_limit(state, reason
 
 
 def test_each_reason_appears_when_those_before_it_are_removed():
+    Policy.objects.update(share="starts")  # which bounds the starts of others
     policy.configure("acme", rate="1/h", burst=4)
     enqueue(count=4)
     started = claim(4).leases

@@ -69,6 +69,7 @@ def test_many_run_at_once_without_threads_and_each_in_its_own_context():
     until(lambda: not any(thread.name.startswith(LOOP) for thread in threading.enumerate()), "the loop ends")
 
 
+@pytest.mark.usefixtures("unshared_threads")
 def test_the_concurrency_bounds_threads_and_coroutines_together():
     held = gate()
     ids = [enqueue(task, held) for task in (tasks.wait, tasks.in_thread) * 4]

@@ -31,7 +31,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture(autouse=True)
-def counting() -> Iterator[None]:
+def counting(unshared_threads) -> Iterator[None]:
     policy_in_force()
     metrics.connect()
     metrics.reset()

@@ -32,7 +32,7 @@ SLOTS = {"SHARE": "slots"}
     ],
 )
 def test_the_limits_are_compared_with_all_live_threads(settings, cap, changes, tenant, queues, words):
-    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": cap} | changes
+    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": cap, "SHARE": "starts"} | changes
     policy.synchronize()
     if "weight" in tenant:
         policy.configure("acme", weight=tenant["weight"])
@@ -60,7 +60,7 @@ def test_no_weight_or_cap_below_one_is_advised(settings, changes, reserve, words
 
 @pytest.mark.parametrize(("has_siblings", "expected"), [(False, [1, 1]), (True, [0, 1])])
 def test_a_worker_warns_once_and_first_lets_its_siblings_report(settings, caplog, has_siblings, expected):
-    settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100}
+    settings.TENANTFAIR = {"SHARE": "starts"}
     policy.synchronize()
     reporter = Reporter(worker_context(threads=10, has_siblings=has_siblings), None)
 
@@ -73,12 +73,12 @@ def test_a_worker_warns_once_and_first_lets_its_siblings_report(settings, caplog
     assert counts == expected
 
 
-@pytest.mark.parametrize("reserve", [None, 0, 1])
-def test_a_small_worker_warns_unless_its_reserve_was_chosen(settings, reserve):
+@pytest.mark.parametrize(("threads", "reserve"), [(1, None), (1, 0), (3, 1)])
+def test_a_small_worker_warns_unless_its_reserve_was_chosen(settings, threads, reserve):
     settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100} | SLOTS
     policy.synchronize()
 
-    warning = starvation.warning(Worker(concurrency=3, reserve=reserve).config)
+    warning = starvation.warning(Worker(concurrency=threads, reserve=reserve).config)
 
     assert "reserves no thread" in warning if reserve is None else warning is None
 

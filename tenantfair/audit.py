@@ -10,12 +10,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, Final
+from uuid import UUID
 
 from django.db.models import Func, TextField
 
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import AuditEntry
+from tenantfair.run_ids import new_run_id
 
 __all__ = ["acting_as"]
 
@@ -81,10 +83,12 @@ def record(
     scope_key: str | None = None,
     before: Mapping[str, Any] | None = None,
     after: Mapping[str, Any] | None = None,
+    entry_id: UUID | None = None,
 ) -> AuditEntry:
     """Write one entry for the current actor. `before` and `after` must hold no payload."""
     with attributed(using):
         entry = AuditEntry.objects.using(using).create(
+            id=entry_id or new_run_id(),
             actor=_ACTOR,
             action=action,
             scope_key=scope_key,

@@ -42,6 +42,8 @@ from tenantfair.models.batches import BATCH_STATE
 from tenantfair.runs.actions import batches as batch_actions
 from tenantfair.runs.actions.bulk import BulkResult, PartialResult
 from tenantfair.runs.reading.searching import LATEST
+from tenantfair.runs.states import IS_POISONED
+from tenantfair.runs.upkeep.expiring import HAS_EXPIRED
 
 _STATES: Final = {
     "open": gettext_lazy("open"),
@@ -72,6 +74,14 @@ class _Action(NamedTuple):
     question: Promise
 
 
+def _may_retry(batch: Batch) -> bool:
+    if vars(batch)["derived"] not in {"open", "failed"}:
+        return False
+    members = Run.objects.using(current_alias()).filter(batch_id=batch.pk, batch_stage__isnull=False)
+    has_expired = batch.cancelled and not batch.allow_failures and members.filter(HAS_EXPIRED).exists()
+    return bool(batch.failed or batch.stage_error or has_expired) or members.filter(IS_POISONED).exists()
+
+
 _CANCEL: Final = _Action(
     name="cancel_batches",
     operation=batch_actions.cancel,
@@ -87,7 +97,7 @@ _RETRY: Final = _Action(
     name="retry_batches",
     operation=batch_actions.retry,
     of_runs=RETRY,
-    fits=lambda batch: vars(batch)["derived"] in {"open", "failed"},
+    fits=_may_retry,
     tool=gettext_lazy("Retry this batch"),
     title=gettext_lazy("Retry batches"),
     question=gettext_lazy("The failed, poisoned and expired runs of these batches will be queued again."),
@@ -124,7 +134,7 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
     ordering = ("-enqueued_at", "-batch_id")
     fields = ("whole_id", *list_display[1:], "allow_failures", "members")
     search_fields = ("batch_id",)
-    search_help_text = gettext_lazy("A whole batch id.")
+    search_help_text = gettext_lazy("A batch id, or the last digits of a recent one.")
     search_help_for_names = gettext_lazy("A tenant's name finds its recent batches.")
     actions = ("cancel_batches", "retry_batches")
 
@@ -157,10 +167,12 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
         self, request: HttpRequest, queryset: QuerySet[Batch], search_term: str
     ) -> tuple[QuerySet[Batch], bool]:
         batch_id = self.key_of(search_term)
-        if batch_id is None and (found := set(names.search(typed_tenant(search_term)))):
-            # No index has the batches of several tenants in the list's order.
+        if batch_id is None and (term := typed_tenant(search_term)):
+            found, end = set(names.search(term)), term.lstrip("….").lower()
+            # No index has the batches of several tenants in the list's order, or the ends of the ids.
             latest = queryset.values_list("pk", "scope_key")[:LATEST]
-            return queryset.filter(pk__in=[pk for pk, scope_key in latest if scope_key in found]), False
+            ids = [pk for pk, scope_key in latest if scope_key in found or (end and pk.hex.endswith(end))]
+            return queryset.filter(pk__in=ids), False
         return (queryset.filter(Q(pk=batch_id)) if search_term else queryset), False
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Batch:

@@ -1,14 +1,16 @@
-"""The history: who changed a limit, acted on many runs or reaped leases."""
+"""The history: who changed a limit or a periodic task, acted on runs or reaped leases."""
 
 from __future__ import annotations
 
 import json
+from itertools import product
 from typing import Any, ClassVar, Final
 from urllib.parse import urlencode
 
 from django.contrib import admin
 from django.core.exceptions import FieldDoesNotExist
-from django.db.models import Model, QuerySet
+from django.db.models import BooleanField, Exists, Func, Model, OuterRef, Q, QuerySet, Value
+from django.db.models.fields.json import KeyTransform
 from django.http import HttpRequest
 from django.utils.html import format_html_join
 from django.utils.safestring import SafeString
@@ -21,10 +23,10 @@ from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import shown_tenant
 from tenantfair.admin.base.markup import exact_time
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin
-from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.conf import MAX_CAP
 from tenantfair.core.display import printable
+from tenantfair.core.task_paths import task_paths
 from tenantfair.models import AuditEntry, Partition, Policy
 from tenantfair.policy import UNLIMITED
 
@@ -42,10 +44,29 @@ _ACTIONS: Final = {
     "move_finished": gettext_lazy("moved the tenant"),
     "run_now": gettext_lazy("ran a periodic task now"),
     "drain_worker": gettext_lazy("asked a worker to drain"),
+    "signal": gettext_lazy("sent a signal"),
+    "add_periodic_task": gettext_lazy("added a periodic task"),
+    "change_periodic_task": gettext_lazy("changed a periodic task"),
+    "delete_periodic_task": gettext_lazy("deleted a periodic task"),
     "reap": gettext_lazy("reaped expired leases"),
 }
 # The models whose fields an action's `before` and `after` name.
 _MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition, "remove_tenant": Partition}
+# The keys of `before` and `after` that hold the names of queues or tasks.
+_NAMING: Final = (
+    "queue",
+    "task",
+    "paused_queues",
+    "paused_tasks",
+    "queue_caps",
+    "queue_limits",
+    "queue_pause_ends",
+)
+_HAS_ANY: Final[dict[str, Any]] = {
+    "template": "(%(expressions)s)",
+    "arg_joiner": " ?| ",
+    "output_field": BooleanField(),
+}
 # The words for keys that are no field, or whose field has an internal name.
 _LABELS: Final = {
     "reason": gettext_lazy("reason"),
@@ -65,7 +86,8 @@ class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
     ordering = ("-at", "-id")
     fields = readonly_fields = list_display
     search_fields = ("scope_key",)
-    search_help_text = gettext_lazy("A whole tenant id.")
+    search_help_text = gettext_lazy("The whole name of a tenant, an actor, a queue or a task.")
+    search_help_without_tenants = gettext_lazy("The whole name of an actor, a queue or a task.")
 
     def lookup_allowed(self, lookup: str, value: Any, request: HttpRequest | None = None) -> bool:
         return "\0" not in value and super().lookup_allowed(lookup, value, request)
@@ -76,7 +98,9 @@ class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
     def get_queryset(self, request: HttpRequest) -> QuerySet[AuditEntry]:
         entries, access = super().get_queryset(request), Access(self.admin_site, request)
         if access.is_limited:
-            return entries.filter(scope_key__in=access.unhidden_tenants.values("pk"))
+            # Entries outlast their tenant, so older ones belong to a former holder of the id.
+            own = Partition.objects.filter(pk=OuterRef("scope_key"), created_at__lte=OuterRef("at"))
+            return entries.filter(Exists(own), scope_key__in=access.unhidden_tenants.values("pk"))
         return entries
 
     def get_changelist_instance(self, request: HttpRequest) -> Any:
@@ -87,16 +111,17 @@ class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
         )
         return changelist
 
-    def get_search_fields(self, request: HttpRequest) -> Any:
-        return super().get_search_fields(request) if has_tenants() else ()
-
     def get_search_results(
         self, request: HttpRequest, queryset: QuerySet[AuditEntry], search_term: str
     ) -> tuple[QuerySet[AuditEntry], bool]:
         term = typed_tenant(search_term)
         if "\0" in term:
             return queryset.none(), False
-        return (queryset.filter(scope_key__in=[term, *names.search(term)]) if term else queryset), False
+        matches = Q(scope_key__in=[term, *names.search(term)]) | Q(actor__in=[term, f"shell:{term}"])
+        for side, key in product(("before", "after"), _NAMING):
+            # PostgreSQL's operator also finds a string, and the strings of a list.
+            matches |= Q(Func(KeyTransform(key, side), Value(task_paths(term)), **_HAS_ANY))
+        return (queryset.filter(matches) if term else queryset), False
 
     @admin.display(description=gettext_lazy("time"))
     def time(self, entry: AuditEntry) -> str:
@@ -108,6 +133,8 @@ class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
 
     @admin.display(description=gettext_lazy("action"))
     def what(self, entry: AuditEntry) -> str:
+        if entry.action == "remove_tenant" and not entry.after.get("removed"):
+            return _("began to remove the tenant")
         return str(_ACTIONS.get(entry.action, printable(entry.action)))
 
     @admin.display(description=gettext_lazy("tenant"))

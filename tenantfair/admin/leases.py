@@ -8,7 +8,7 @@ from uuid import UUID
 from django import forms
 from django.contrib import messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
-from django.core.exceptions import BadRequest, PermissionDenied
+from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
 from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, path
@@ -19,13 +19,13 @@ from tenantfair import leases, policy
 from tenantfair.admin.base.access import Access, acting_user, actor_of
 from tenantfair.admin.base.counts import bounded_count
 from tenantfair.admin.base.databases import current_alias, url_name
-from tenantfair.admin.base.forms import version_field
+from tenantfair.admin.base.forms import values_text
 from tenantfair.admin.base.links import Links, shown_tenant
 from tenantfair.admin.base.markup import duration, link, short_id, task_name
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin, checkbox
+from tenantfair.admin.base.versions import locked_policy, require_unchanged, version_field, version_of
 from tenantfair.core.display import printable
-from tenantfair.exceptions import StaleVersion
 from tenantfair.leases.expired import WINDOW
 from tenantfair.leases.reaping import backoff, refusal
 from tenantfair.models import Lease, Policy, Run
@@ -88,7 +88,7 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
         if request.method != "POST":
             return self._page(request, visible, extra_context or {})
         if request.POST.get("action") == "gates":
-            return self._set_gates(request)
+            return self._set_gates(request, visible)
         if request.POST.get("action") == "reap":
             return self._reap(request, visible)
         raise BadRequest("unknown action")
@@ -98,7 +98,7 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
         stored = policy.get_default(using=using)
         reason = refusal(stored)
         count = leases.count_stale(WINDOW + 1, among=visible, using=using)
-        gates = {"enabled": stored.reaper_enabled, "dry_run_only": stored.reaper_dry_run_only}
+        gates = _gates(stored)
         context = {
             "title": _("Leases"),
             "policy": stored,
@@ -108,7 +108,7 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
             "expired": bounded_count(min(count, WINDOW), is_exact=count <= WINDOW),
             "checkbox_name": ACTION_CHECKBOX_NAME,
             "can_reap": reason is None and self.has_reap_permission(request),
-            "gates": GatesForm(initial={**gates, "expected_version": stored.version}),
+            "gates": GatesForm(initial={**gates, "expected_version": version_of(gates)}),
             "can_set_gates": self.has_gates_permission(request),
             **extra,
         }
@@ -168,18 +168,28 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
             text += " " + _("Left alone, because locked or no longer expired: %d.") % skipped
         return self._back(request, text, messages.WARNING if skipped else messages.SUCCESS)
 
-    def _set_gates(self, request: HttpRequest) -> HttpResponse:
+    def _set_gates(self, request: HttpRequest, visible: QuerySet[Lease]) -> HttpResponse:
         if not self.has_gates_permission(request):
             raise PermissionDenied
         form = GatesForm(request.POST)
         if not form.is_valid():
             raise BadRequest("the policy's version is missing")
+        wanted = {name: form.cleaned_data[name] for name in ("enabled", "dry_run_only")}
         try:
-            with acting_user(request):
-                policy.put_reaper(**form.cleaned_data, using=current_alias())
-        except StaleVersion:
-            text = _("The policy was changed in the meantime. Nothing was saved; check it and try again.")
-            return self._back(request, text, messages.ERROR)
+            with acting_user(request), locked_policy(current_alias()) as stored:
+                now, asked = (
+                    ", ".join(values_text(form, list(wanted), each)) for each in (_gates(stored), wanted)
+                )
+                require_unchanged(
+                    form.cleaned_data["expected_version"],
+                    version_of(_gates(stored)),
+                    stored=now,
+                    wanted=asked,
+                )
+                policy.put_reaper(**wanted, using=current_alias())
+        except ValidationError as error:
+            form.add_error(None, error)
+            return self._page(request, visible, {"gates": form})
         return self._back(request, _("The switches were saved."), messages.SUCCESS)
 
     def _back(self, request: HttpRequest, text: str, level: int) -> HttpResponse:
@@ -191,15 +201,16 @@ class LeaseAdmin(LeaseAdminMixin, ThemedModelAdmin):
     """The expired leases on the default admin site."""
 
 
+def _gates(stored: policy.DefaultPolicy) -> dict[str, bool]:
+    return {"enabled": stored.reaper_enabled, "dry_run_only": stored.reaper_dry_run_only}
+
+
 def _ticked(request: HttpRequest, visible: QuerySet[Lease]) -> QuerySet[Lease]:
-    """Return the runs that the request names; 404 if one is malformed, missing or hidden."""
+    """Return the runs that the request names, without those that are missing or hidden."""
     try:
         run_ids = set(map(UUID, request.POST.getlist(ACTION_CHECKBOX_NAME)))
     except ValueError:
         raise Http404 from None
     if len(run_ids) > LISTED:
         raise BadRequest("more leases than the page lists")
-    ticked = visible.filter(run_id__in=run_ids)
-    if ticked.count() != len(run_ids):
-        raise Http404
-    return ticked
+    return visible.filter(run_id__in=run_ids)

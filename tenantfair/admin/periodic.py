@@ -8,16 +8,18 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 from urllib.parse import urlencode
-from uuid import uuid4
+from uuid import uuid4, uuid5
 
 from django import forms
 from django.conf import settings
 from django.contrib import admin, messages
+from django.contrib.admin.actions import delete_selected
+from django.contrib.admin.utils import unquote
 from django.contrib.auth import get_permission_codename
 from django.core.exceptions import PermissionDenied, ValidationError
-from django.db import transaction
+from django.db import IntegrityError, transaction
 from django.db.models import Q, QuerySet
-from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern
 from django.utils import timezone
 from django.utils.html import format_html, format_html_join
@@ -27,7 +29,7 @@ from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import audit
 from tenantfair.admin.base import names
-from tenantfair.admin.base.access import Access, unless_denied
+from tenantfair.admin.base.access import Access, acting_user, unless_denied
 from tenantfair.admin.base.customers import hides_tenants
 from tenantfair.admin.base.databases import current_alias, require_current_database
 from tenantfair.admin.base.forms import SecondsField, TenantField, typed_tenant
@@ -42,8 +44,10 @@ from tenantfair.admin.base.markup import (
     state_badge,
     task_name,
 )
-from tenantfair.admin.base.mixins import BoundedAdminMixin, batched_path, is_confirmed
+from tenantfair.admin.base.mixins import BoundedAdminMixin, Gone, batched_path, is_confirmed
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin, dropdown, text_area, text_input
+from tenantfair.admin.base.versions import VERSION_FIELD, require_unchanged, row_version, shown_version
+from tenantfair.admin.periodic_changes import EDITED, guarded, locked, record_change, version
 from tenantfair.compat import AnyTask
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads
@@ -51,7 +55,7 @@ from tenantfair.core.cron import misleading_step
 from tenantfair.core.display import printable, quoted
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidPayload
-from tenantfair.models import PeriodicTask, Run
+from tenantfair.models import AuditEntry, PeriodicTask, Run
 from tenantfair.periodic import by_hand, status
 from tenantfair.periodic.entries import LONGEST_CRON
 from tenantfair.periodic.rows import refusal
@@ -67,7 +71,6 @@ else:
 
 
 _PAYLOAD: Final = ("args", "kwargs")
-_EDITED: Final = ("tenant", "name", "task", *_PAYLOAD, "cron", "every", "timezone", "missed", "enabled")
 # The methods that show a field with its invisible characters escaped.
 _ESCAPED: Final = {"tenant": "scope", "name": "label"}
 # Why "run now" gave a tenant no run, by `Outcome.result`.
@@ -76,6 +79,7 @@ _LEFT_OUT: Final = {
     "blocked": gettext_lazy("Left out, because a poisoned run has the unique key"),
     "full": gettext_lazy("Left out, because the backlog is full"),
     "busy": gettext_lazy("Left out, because of a lock or a move"),
+    "repeated": gettext_lazy("Left out, because this page has run them already"),
     "failed": gettext_lazy("Refused by the database"),
 }
 # Stands in for a row that was deleted while its page was read.
@@ -179,7 +183,8 @@ class PeriodicTaskForm(_PeriodicTaskForm):
 
     def _would_be_visible(self) -> bool:
         """Test the host's filter on a trial row, which sends no signals and is rolled back."""
-        trial = PeriodicTask(**self.cleaned_data | {"name": uuid4().hex})
+        typed = {name: value for name, value in self.cleaned_data.items() if name != VERSION_FIELD}
+        trial = PeriodicTask(**typed | {"name": uuid4().hex})
         with transaction.atomic(using=self.visible.db):
             PeriodicTask.objects.using(self.visible.db).bulk_create([trial])
             is_visible = self.visible.filter(pk=trial.pk).exists()
@@ -198,6 +203,12 @@ class PeriodicTaskForm(_PeriodicTaskForm):
             for name in by_field.keys() & self.fields.keys() & set(_PAYLOAD):
                 self.add_error(name, by_field.pop(name))
         super()._update_errors(errors)  # type: ignore[misc]
+
+
+class _OnceForm(forms.Form):
+    """Carries an id of its page, so that the second request of a double click can be told."""
+
+    once = forms.UUIDField(widget=forms.HiddenInput, initial=uuid4, required=False)
 
 
 def _only_for(paths: Collection[str], form: Any) -> Any:
@@ -232,7 +243,8 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     schedulable_tasks: Collection[str | AnyTask] = ()
     obeys_limits = False
     form = PeriodicTaskForm
-    actions = ("run_now",)
+    actions = ("run_now", "delete_selected")
+    change_form_template = "tenantfair/admin/periodic_form.html"
     change_list_template = "tenantfair/admin/periodic_list.html"
     list_display = ("label", "scope", "short_task", "schedule", "enabled", "next_tick", "last_outcome")
     list_filter = ("enabled",)
@@ -298,6 +310,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
                 question=_("Enqueue a run of each of these now?"),
                 explanation=_("The next tick stays as it is."),
                 possible=True,
+                form=_OnceForm(),
                 columns=[_("name"), _("tenant"), _("task")],
                 rows=[
                     {"object_id": row.pk, "cells": [self.label(row), self.scope(row), task_name(row.task)]}
@@ -307,7 +320,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
         results: Counter[str] = Counter()
         for row in queryset.defer(None):
             fire = partial(by_hand.fire_row, row, using=current_alias())
-            results += self._fire(request, fire, row.name, row.tenant)
+            results += self._fire(request, fire, row.name, row.task, row.tenant)
         self._report(request, results)
         return None
 
@@ -317,32 +330,51 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
             raise PermissionDenied
         name, back = request.GET.get("name", ""), self.url("changelist")
         if not isinstance(entry := get_settings().periodic.get(name), Mapping):
-            raise Http404
+            raise Gone
         if request.method == "POST":
-            self._report(request, self._fire(request, partial(by_hand.fire_entry, name), name, None))
+            fire = partial(by_hand.fire_entry, name)
+            self._report(request, self._fire(request, fire, name, str(entry.get("task")), None))
             return HttpResponseRedirect(back)
         context = {
             "title": _("Run now"),
             "question": _("Enqueue a run for each tenant of this entry now?"),
             "facts": [(_("name"), name), (_("task"), code(entry.get("task")))],
             "notes": [_("The next tick stays as it is.")],
+            "form": _OnceForm(),
             "button": _("Run now"),
             "back_url": back,
         }
         return self.render_page(request, "question.html", context)
 
     def _fire(
-        self, request: HttpRequest, fire: Callable[[], Counter[str]], name: str, scope_key: str | None
+        self,
+        request: HttpRequest,
+        fire: Callable[[], Counter[str]],
+        name: str,
+        task: str,
+        scope_key: str | None,
     ) -> Counter[str]:
-        """Call `fire`, and record it in the history or show its error."""
+        """Call `fire` once for each confirmation, and record it in the history or show its error."""
+        form, facts = _OnceForm(request.POST), {"periodic_task": name, "task": task}
+        once = (form.is_valid() and form.cleaned_data["once"]) or uuid4()
+        entry_id, entry = uuid5(once, repr((scope_key, name))), AuditEntry.objects.none()
+        try:
+            with unless_denied(current_alias()):
+                audit.record(
+                    "run_now", using=current_alias(), scope_key=scope_key, after=facts, entry_id=entry_id
+                )
+                entry = AuditEntry.objects.using(current_alias()).filter(pk=entry_id)
+        except IntegrityError:
+            return Counter(repeated=1)
         try:
             with Database(current_alias()).savepoint():
                 results = fire()
         except Exception as error:  # from the project's code too
-            facts = {"name": quoted(name), "error": printable(summary(error))}
-            self.message_user(request, _("%(name)s could not be run: %(error)s") % facts, messages.ERROR)
-            return Counter()
-        _record(scope_key, name, results)
+            texts = {"name": quoted(name), "error": printable(summary(error))}
+            self.message_user(request, _("%(name)s could not be run: %(error)s") % texts, messages.ERROR)
+            results = Counter()
+        with unless_denied(current_alias()):
+            entry.update(after=facts | {"runs": results["new"]})
         return results
 
     def _report(self, request: HttpRequest, results: Counter[str]) -> None:
@@ -356,11 +388,11 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
 
     def get_fields(self, request: HttpRequest, obj: PeriodicTask | None = None) -> Any:
         if obj is None:
-            return _EDITED
+            return EDITED
         if self.has_change_permission(request, obj):
-            return (*_EDITED, *self.readonly_fields)
+            return (*EDITED, *self.readonly_fields)
         hidden = () if request.user.has_perm("tenantfair.view_payload") else _PAYLOAD
-        visible = (_ESCAPED.get(name, name) for name in _EDITED if name not in hidden)
+        visible = (_ESCAPED.get(name, name) for name in EDITED if name not in hidden)
         return (*visible, *self.readonly_fields)
 
     def get_readonly_fields(self, request: HttpRequest, obj: PeriodicTask | None = None) -> Any:
@@ -376,6 +408,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
 
     def _limited(self, request: HttpRequest, form: Any) -> Any:
         """Return the form for this user. Any task with any arguments could read another tenant's data."""
+        form = guarded(form)
         if not hides_tenants(self.get_queryset(request)):
             return form
         return _only_for(
@@ -386,6 +419,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
     ) -> HttpResponse:
         form = context["adminform"].form
+        context["version_field"] = form[VERSION_FIELD]
         if "tenant" in form.fields and names.name_of(form.instance.tenant):
             form["tenant"].help_text = form.fields["tenant"].help_text = shown_tenant(form.instance.tenant)
         return super().render_change_form(request, context, *args, **kwargs)
@@ -403,6 +437,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
 
     def save_model(self, request: HttpRequest, obj: PeriodicTask, form: Any, change: bool) -> None:
         obj.save(using=current_alias())
+        record_change(form.stored if change else None, obj)
         if "cron" in form.changed_data and misleading_step(obj.cron):
             text = _(
                 "A step such as */90 starts again with each hour, day, week, month or year, so the ticks are"
@@ -418,6 +453,74 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
     def delete_model(self, request: HttpRequest, obj: PeriodicTask) -> None:
         # A router could send this to the row with the same key on another database.
         obj.delete(using=current_alias())
+        record_change(obj, None)
+
+    def delete_queryset(self, request: HttpRequest, queryset: QuerySet[PeriodicTask]) -> None:
+        rows = list(queryset.defer(None))
+        super().delete_queryset(request, queryset)
+        for row in rows:
+            record_change(row, None)
+
+    def change_view(self, request: HttpRequest, object_id: str, *args: Any, **kwargs: Any) -> HttpResponse:
+        """Show what was typed for a row that has been deleted, in the form that adds it again."""
+        try:
+            return super().change_view(request, object_id, *args, **kwargs)
+        except Gone:
+            if request.method != "POST" or not self.has_add_permission(request) or not shown_version(request):
+                raise
+            return self.add_view(request, self.url("add"))
+
+    def delete_view(self, request: HttpRequest, object_id: str, *args: Any, **kwargs: Any) -> HttpResponse:
+        if not self.has_delete_permission(request):
+            raise PermissionDenied
+        with acting_user(request), transaction.atomic(current_alias()):
+            row = self.get_object(request, unquote(object_id))
+            if not self.has_delete_permission(request, row):
+                raise PermissionDenied
+            return self._ask_to_delete(request, [row], request.get_full_path()) or super().delete_view(
+                request, object_id, *args, **kwargs
+            )
+
+    @admin.action(description=gettext_lazy("Delete the chosen periodic tasks"), permissions=["delete"])
+    def delete_selected(self, request: HttpRequest, queryset: QuerySet[PeriodicTask]) -> HttpResponse | None:
+        with transaction.atomic(current_alias()):
+            return self._ask_to_delete(request, list(queryset)) or delete_selected(self, request, queryset)
+
+    def _ask_to_delete(
+        self, request: HttpRequest, rows: list[PeriodicTask], url: str = ""
+    ) -> HttpResponse | None:
+        """Return the confirmation, unless the user has confirmed the rows as they are now."""
+        rows, conflicts = locked(row.pk for row in rows), []
+        for row in rows if is_confirmed(request) else ():
+            try:
+                stored = ", ".join(filter(None, [printable(row.name), self.schedule(row), row.task]))
+                require_unchanged(
+                    shown_version(request, row.pk), version(row), stored=stored, wanted=_("its deletion")
+                )
+            except ValidationError as error:
+                conflicts.append(error.message)
+        if is_confirmed(request) and not conflicts:
+            return None
+        counts = self.get_deleted_objects(rows, request)[1]
+        return self.confirmation(
+            request,
+            action="delete_selected",
+            post_url=url,
+            title=_("Delete periodic tasks"),
+            question=_("Delete these? Their runs stay."),
+            explanation=", ".join(f"{name}: {count}" for name, count in counts.items()),
+            conflicts=conflicts,
+            possible=True,
+            columns=[_("name"), _("tenant"), _("task"), _("schedule")],
+            rows=[
+                {
+                    "object_id": row.pk,
+                    "version": row_version(row.pk, version(row)),
+                    "cells": [self.label(row), self.scope(row), task_name(row.task), self.schedule(row)],
+                }
+                for row in rows
+            ],
+        )
 
     @admin.display(description=gettext_lazy("name"))
     def label(self, obj: PeriodicTask) -> str:
@@ -503,9 +606,3 @@ def _outcome(periodic: Status, links: Links) -> SafeString:
     if periodic.error:
         parts.append(format_html('<span class="tenantfair-cause">{}</span>', printable(periodic.error)))
     return format_html_join(" ", "{}", zip(parts or ["-"]))
-
-
-def _record(scope_key: str | None, name: str, results: Counter[str]) -> None:
-    with unless_denied(current_alias()):
-        facts = {"periodic_task": name, "runs": results["new"]}
-        audit.record("run_now", using=current_alias(), scope_key=scope_key, after=facts)

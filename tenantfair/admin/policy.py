@@ -20,17 +20,16 @@ from tenantfair.admin.base.forms import (
     QueuesField,
     WholeNumberField,
     cap_field,
-    conflict,
     require_option_support,
     switch_field,
     value_text,
     values_text,
-    version_field,
 )
 from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
-from tenantfair.admin.base.pauses import LONGEST_REASON, record_reason
+from tenantfair.admin.base.pauses import reason_field, record_reason
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import ThemedModelAdmin
+from tenantfair.admin.base.versions import require_unchanged, version_field
 from tenantfair.admin.history import order_of_starts
 from tenantfair.admin.tenants.listing import full_scopes
 from tenantfair.conf import MAX_CAP, get_settings
@@ -88,9 +87,7 @@ class PolicyForm(_PolicyForm):
         max_value=MAX_SCAN_BUDGET,
     )
     paused = switch_field(gettext_lazy("Pause all tenants"), PAUSED.help_text)
-    reason = forms.CharField(
-        label=gettext_lazy("Reason for a pause"), required=False, max_length=LONGEST_REASON
-    )
+    reason = reason_field()
     paused_queues = QueuesField(
         label=gettext_lazy("Paused queues"),
         help_text=gettext_lazy("One name on each line. Remove a name to resume that queue."),
@@ -123,11 +120,12 @@ class PolicyForm(_PolicyForm):
         # Saving a default cap initialises the policy, so only the FIFO engine refuses a pause here.
         if self.changed_pauses and get_settings().engine == "legacy":
             require_option_support(current_alias())
-        if not self.errors and cleaned["expected_version"] != self.instance.policy_version:
-            raise conflict(
-                stored=self._describe(self.initial),
-                wanted=self._describe(cleaned),
-                version=self.instance.policy_version,
+        if cleaned.get("reason") and not cleaned.get("paused"):
+            self.add_error("reason", _("Pause too, or leave this empty."))
+        if not self.errors:
+            stored, wanted = self._describe(self.initial), self._describe(cleaned)
+            require_unchanged(
+                cleaned["expected_version"], self.instance.policy_version, stored=stored, wanted=wanted
             )
         return cleaned
 

@@ -20,6 +20,7 @@ from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.breakdown import (
     LISTED,
     BreakdownAdminMixin,
+    Pause,
     Row,
     count_cell,
     matching,
@@ -41,13 +42,14 @@ from tenantfair.admin.base.markup import (
 )
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import ThemedModelAdmin
+from tenantfair.admin.base.versions import locked_policy, require_unchanged, version_field, version_of
 from tenantfair.conf import is_queue_name
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Queue, WorkerStatus
 from tenantfair.monitoring import Problem, Wait, breakdown, findings
 from tenantfair.monitoring.breakdown import Breakdown
-from tenantfair.policy import QueueLimit
+from tenantfair.policy import DefaultPolicy, QueueLimit
 from tenantfair.quantities import MAX_BURST
 from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 
@@ -70,14 +72,21 @@ class LimitForm(forms.Form):
         min_value=1,
         max_value=MAX_BURST,
     )
+    expected_version = version_field()
 
     def save(self, queue: str, using: str) -> bool:
         """Write the limit and return True, or add an error to the form."""
         try:
             require_option_support(using)
-            policy.limit_queue(queue, using=using, **self.cleaned_data)
+            wanted = {name: self.cleaned_data[name] for name in asdict(QueueLimit())}
+            with locked_policy(using) as locked:
+                stored = locked.queue_limits.get(queue, QueueLimit())
+                texts = {"stored": _limit_text(stored), "wanted": _limit_text(QueueLimit(**wanted))}
+                require_unchanged(self.cleaned_data["expected_version"], version_of(stored), **texts)
+                if QueueLimit(**wanted) != stored:
+                    policy.limit_queue(queue, using=using, **wanted)
         except ValidationError as error:
-            self.add_error("cap", error)
+            self.add_error(None, error)
         except InvalidOption as error:  # the fields have checked all else
             if error.option == "queue":
                 self.add_error("cap", _("The queue's name is too long for a limit."))
@@ -92,6 +101,9 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
     column = "queue_name"
     switches: ClassVar = {"pause": policy.pause_queue, "resume": policy.resume_queue}
 
+    def pause_of(self, default: DefaultPolicy, name: str) -> Pause:
+        return Pause(name in default.paused_queues, default.queue_pause_ends.get(name))
+
     def respond(self, access: Access, extra_context: dict[str, Any]) -> HttpResponse:
         request = access.request
         if (name := request.GET.get("limit")) is None:
@@ -101,7 +113,8 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
         if not is_queue_name(name):
             raise BadRequest("not a name")
         stored = policy.get_default(using=access.using).queue_limits.get(name, QueueLimit())
-        form = LimitForm(request.POST if request.method == "POST" else None, initial=asdict(stored))
+        initial = {**asdict(stored), "expected_version": version_of(stored)}
+        form = LimitForm(request.POST if request.method == "POST" else None, initial=initial)
         if form.is_valid() and form.save(name, access.using):
             self.message_user(request, _("The limit of %s was saved.") % quoted(name), messages.SUCCESS)
             return HttpResponseRedirect(self.url("changelist"))
@@ -138,7 +151,7 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
             own = [wait for wait in waits if wait.queue in listed]
             for name, depth in breakdown.depths(own, using=access.using).items():
                 counts = figures.groups[name].counts
-                counts["due"] = max(counts["due"], depth)
+                counts["due"] = max(counts["due"], depth - counts["retrying"])
 
         def row(name: str) -> Row:
             cells: list[object] = [
@@ -156,7 +169,7 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
                 cells += _workers(capacity, name, links)
                 url = self.url("changelist", query=urlencode({"limit": name})) if may_limit else ""
                 cells.append(link(_limit_text(limit), url))
-            return Row(name, link(code(name), links.runs(queue=name)), name in paused, cells)
+            return Row(name, link(code(name), links.runs(queue=name)), self.pause_of(default, name), cells)
 
         labels = [_("queue"), *(STATE_LABELS[word] for word in _COUNTED), _("oldest wait")]
         labels += [] if capacity is None else [_("workers"), _("threads"), _("limit")]

@@ -15,6 +15,7 @@ from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.breakdown import (
     LISTED,
     BreakdownAdminMixin,
+    Pause,
     Row,
     count_cell,
     matching,
@@ -33,7 +34,7 @@ from tenantfair.policy.aside import is_aside
 
 # The list's orders by the parameter `o`, each the highest first.
 _ORDERS: Final[dict[str, Callable[[Group], Any]]] = {
-    "runs": lambda group: group.counts.total() - group.counts["retrying"],
+    "runs": lambda group: group.counts.total(),
     "failures": lambda group: (group.failure_rate or 0, group.counts["retrying"]),
     "duration": lambda group: group.mean_duration or timedelta(0),
 }
@@ -48,6 +49,9 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
 
     column = "task_path"
     switches: ClassVar = {"pause": policy.pause_task, "resume": policy.resume_task}
+
+    def pause_of(self, default: policy.DefaultPolicy, name: str) -> Pause:
+        return Pause(name in default.paused_tasks)
 
     def get_page(self, access: Access, figures: Breakdown) -> tuple[str, dict[str, Any]]:
         paused = policy.get_default(using=access.using).paused_tasks
@@ -77,7 +81,7 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
                 highlight(_rate(group)) if group.failure_rate else _rate(group),
                 _span(group.mean_duration),
             ]
-            return Row(path, link(code(frameworks.task_name(path)), url), path in paused, cells)
+            return Row(path, link(code(frameworks.task_name(path)), url), Pause(path in paused), cells)
 
         columns = [
             (_("task"), sorting("runs")),
@@ -124,7 +128,7 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
         ]
         return {
             "title": printable(frameworks.task_name(path)),
-            "row": Row(path, code(path), is_paused, []),
+            "row": Row(path, code(path), Pause(is_paused), []),
             "tile_rows": [pause + outcomes, states],
             "actions": [(label, url) for label, url in actions if url],
             "notes": [*_basis(figures), *notes(figures)],
@@ -143,7 +147,9 @@ def _filter(word: str) -> str:
 def _basis(figures: Breakdown) -> list[str]:
     if "completed" not in figures.cut_short or figures.since is None:
         return []
-    text = _("Outcomes and durations are those of %(number)s finished runs of all tasks, since %(time)s.")
+    text = _(
+        "Failure rates and durations are those of %(number)s finished runs of all tasks, since %(time)s."
+    )
     return [text % {"number": number(figures.finished), "time": exact_time(figures.since)}]
 
 

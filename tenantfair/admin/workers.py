@@ -11,7 +11,7 @@ from django.contrib import admin, messages
 from django.db.models import Case, F, QuerySet, Value, When
 from django.db.models.functions import Now
 from django.db.models.lookups import Exact
-from django.http import Http404, HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
@@ -165,15 +165,6 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
             )
             for worker, (pk, _id, _by, task_path, scope_key, since, now) in held[:limit]
         ]
-
-    def response_action(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse | None:
-        try:
-            return super().response_action(request, *args, **kwargs)
-        except Http404:
-            # A worker deletes its row when it stops, so a missing row is not an error.
-            text = _("One of the chosen workers has stopped meanwhile. Nothing was changed.")
-            self.message_user(request, text, messages.WARNING)
-            return None
 
     @admin.action(description=gettext_lazy("Ask the chosen workers to drain"), permissions=["drain"])
     def drain_workers(self, request: HttpRequest, queryset: QuerySet[Any]) -> HttpResponse | None:

@@ -62,8 +62,8 @@ def describe(census: Census, filters: Mapping[str, Any], spared: int) -> list[st
         lines.append(f"Spared {counted(spared)} of on_end tasks. To cancel those too, name their --task.")
     if "waiting" in _given(filters["state"]):
         lines.append(
-            '"waiting" selects runs that wait for a signal or a key. Runs that wait to start are "due",'
-            ' and waits with a timeout are "scheduled".'
+            '"waiting" selects runs that wait for a key, or for a signal without a timeout. Runs that'
+            ' wait to start are "due".'
         )
     return lines
 

@@ -22,7 +22,7 @@ from tenantfair.db.plans import index_scans_only, without_indexes, without_sorts
 from tenantfair.models import Run
 from tenantfair.monitoring.backlog import Column, DueRuns
 from tenantfair.monitoring.loads import Count, Wait
-from tenantfair.runs.states import IS_RETRYING, SLICES, State
+from tenantfair.runs.states import IS_RETRYING, IS_TIMED_WAIT, SLICES, WORD_EXPRESSION, State
 
 WINDOW: Final = 10_000
 # `depths()` reads so many runs for each of so many waits.
@@ -45,6 +45,11 @@ _OUTCOMES: Final = ("completed", "failed", "cancelled")
 WORDS: Final = ("running", "due", "scheduled", "retrying", "waiting", "poisoned", *_OUTCOMES)
 _DURATION: Final = F("finished_at") - F("last_attempted_at")
 _BEHIND_KEY: Final = models.Count("serial_key", filter=Q(key_held_since=None))
+_OTHER_WORDS: Final = {
+    "retrying": models.Count("pk", filter=IS_RETRYING),
+    "waiting": models.Count("pk", filter=IS_TIMED_WAIT & ~IS_RETRYING),
+}
+_ALSO_CUT: Final = {"queued": ("retrying",), "scheduled": ("retrying", "waiting")}
 _HAS_ENDED_ITSELF: Final = ~Q(status="cancelled")
 
 
@@ -52,7 +57,7 @@ _HAS_ENDED_ITSELF: Final = ~Q(status="cancelled")
 class Group:
     """The runs of one task or queue. Durations are those of the last attempts of its finished runs."""
 
-    # By the words of the states. As in the filters, a retrying run is also due or scheduled.
+    # By the words of the states.
     counts: Counter[str] = field(default_factory=Counter)
     mean_duration: timedelta | None = None
     max_duration: timedelta | None = None
@@ -84,9 +89,9 @@ class Breakdown:
 
     def count(self, name: str, word: str) -> Count:
         """Return a group's number of runs in a state."""
-        is_bound = word in self.cut_short and word not in _OUTCOMES
-        seen = Count(self.groups[name].counts[word], "at_least" if is_bound else "exact")
-        return max(seen, self.beyond.get((name, word), seen), key=int)
+        seen = Count(self.groups[name].counts[word], "at_least" if word in self.cut_short else "exact")
+        beyond = self.beyond.get((name, word), seen)
+        return beyond if beyond.is_exact else max(seen, beyond, key=int)
 
 
 def read(by: Column, runs: QuerySet[Run], scope_keys: Collection[str] | None = None) -> Breakdown:
@@ -95,13 +100,17 @@ def read(by: Column, runs: QuerySet[Run], scope_keys: Collection[str] | None = N
     # With statistics from before a flood, the planner might sort all of it instead.
     with index_scans_only(runs.db), without_sorts(runs.db) if scope_keys is None else nullcontext():
         for state, word in _COUNTED_AS.items():
-            retrying = models.Count("pk", filter=IS_RETRYING)
-            rows = _grouped(by, runs, state, scope_keys, retrying=retrying, behind_key=_BEHIND_KEY)
+            rows = _grouped(by, runs, state, scope_keys, **_OTHER_WORDS, behind_key=_BEHIND_KEY)
             for row in rows:
-                found.groups[row[by]].counts.update({word: row["total"], "retrying": row["retrying"]})
+                apart = {
+                    "retrying": row["retrying"],
+                    "waiting": row["waiting"] if state == "scheduled" else 0,
+                }
+                found.groups[row[by]].counts.update(apart)
+                found.groups[row[by]].counts[word] += row["total"] - sum(apart.values())
                 found.groups[row[by]].behind_keys += row["behind_key"]
             if sum(row["total"] for row in rows) >= WINDOW:
-                found.cut_short |= {word, "retrying"} if state in ("queued", "scheduled") else {word}
+                found.cut_short |= {word, *_ALSO_CUT.get(state, ())}
         rows = _grouped(
             by,
             runs,
@@ -130,14 +139,13 @@ def add_hidden(found: Breakdown, by: Column, surveyed: Mapping[str, DueRuns], *,
             found.beyond |= {(name, "due"): Count(due.number, "surveyed") for name, due in surveyed.items()}
             # These are what has arrived since the survey, and they need no worker.
             newest = SLICES["queued"].of(Run.objects.using(using), None).reverse()
-            for name, due in Counter(newest.values_list(by, flat=True)[:WINDOW]).items():
+            rows = newest.values_list(by, WORD_EXPRESSION)[:WINDOW]
+            for name, due in Counter(name for name, word in rows if word == "due").items():
                 found.groups[name].counts |= Counter(due=due)
         if "failed" in found.cut_short and by == "task_path":
             sizes = {"tasks": _FAILED_TASKS, "count_limit": _FAILED_ROWS}
             for name, failed, is_exact in Database(using).rows("count_failed_tasks", sizes):
-                # Otherwise the count would not fit the task's failure rate.
-                if not found.groups[name].ended:
-                    found.beyond[name, "failed"] = Count(failed, "exact" if is_exact else "at_least")
+                found.beyond[name, "failed"] = Count(failed, "exact" if is_exact else "at_least")
     for name, _ in found.beyond:
         found.groups.setdefault(name, Group())
 

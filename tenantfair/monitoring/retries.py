@@ -7,17 +7,20 @@ one: those that were given back, or have failed four times in a row.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple, cast
 
-from django.db.models import Case, F, Q, QuerySet, Value, When
+from django.contrib.postgres.expressions import ArraySubquery
+from django.db.models import BooleanField, Case, ExpressionWrapper, F, OuterRef, Q, QuerySet, Value, When
 
 from tenantfair.db.plans import index_scans_only
-from tenantfair.models import Run
+from tenantfair.models import Partition, Run
 from tenantfair.models.runs import IS_REPEATING, PAST_FAILURES
 from tenantfair.monitoring.loads import Count
-from tenantfair.runs.states import GROUPS, IS_NOT_IMPORTABLE, IS_RETRYING, SLICES
+from tenantfair.policy.aside import IS_ASIDE
+from tenantfair.policy.inspection import COUNT_LIMIT
+from tenantfair.runs.states import GROUPS, IS_NOT_IMPORTABLE, IS_RETRYING, IS_TIMED_WAIT, SLICES
 
 # How many due runs are examined, and how many scheduled ones. The earliest come first.
 WINDOW: Final = 5_000
@@ -42,6 +45,18 @@ class Retries:
     examples: Mapping[str, int]
     # Those that are not due yet, or None if not all scheduled runs were examined.
     scheduled: int | None = None
+    # By "queued" and "scheduled": how many of the examined runs are shown as retrying or waiting instead.
+    apart: Counter[str] = field(default_factory=Counter)
+
+
+class Apart(NamedTuple):
+    """A tenant's runs that its number of due runs must leave out, or cannot see."""
+
+    retrying: int
+    held_by_paused_tasks: Count
+
+
+NONE_APART: Final = Apart(0, Count(0))
 
 
 class Restarts(NamedTuple):
@@ -57,7 +72,7 @@ def read_restarts(*sources: QuerySet[Run]) -> Restarts:
     derived = {
         "since": F("started_at"),
         "is_failing": Q(IS_RETRYING, failures__gt=PAST_FAILURES, claim_abandons=0),
-        "is_snoozed": ~IS_RETRYING & ~Q(wait_until=F("wake_at")),
+        "is_snoozed": ~IS_RETRYING & ~IS_TIMED_WAIT,
     }
     seen = [list(runs.values(*columns, **derived)[:_SAMPLE]) for runs in sources]
     started = [row for rows in seen for row in rows if row["since"] and row["last_attempted_at"]]
@@ -78,12 +93,19 @@ def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:
     first, *others = (
         SLICES[state]
         .of(runs, scope_key)
-        .values("pk", "scope_key", part=Value(state), **columns)[: WINDOW + 1]
+        .values("pk", "scope_key", part=Value(state), is_wait=only(IS_TIMED_WAIT, "pk"), **columns)[
+            : WINDOW + 1
+        ]
         for state in GROUPS["retrying"]
     )
     with index_scans_only(runs.db):
         rows: list[Any] = list(first.union(*others, all=True))
         scheduled = [row["task"] is not None for row in rows if row["part"] == "scheduled"]
+        apart = Counter(
+            row["part"]
+            for row in rows
+            if row["task"] is not None or (row["is_wait"] and row["part"] == "scheduled")
+        )
         is_exact = all(seen <= WINDOW for seen in Counter(row["part"] for row in rows).values())
         if not is_exact:
             # The findings name these runs, so no backlog may hide them from the count.
@@ -101,7 +123,26 @@ def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:
         attempts=failed,
         examples={row["task"]: row["pk"] for row in found},
         scheduled=sum(scheduled) if len(scheduled) <= WINDOW else None,
+        apart=apart,
     )
+
+
+def read_apart(scope_keys: Collection[str], *, using: str) -> dict[str, Apart]:
+    """Return for each tenant what is among its first due runs, and among those that are set aside."""
+    runs, scope_key = Run.objects.all(), cast(str, OuterRef("pk"))
+    due = (
+        SLICES["queued"]
+        .of(runs, scope_key)
+        .values(is_retrying=ExpressionWrapper(IS_RETRYING, BooleanField()))
+    )
+    held = SLICES["scheduled"].of(runs, scope_key).filter(IS_ASIDE).values(is_held=Value(True))
+    arrays = ArraySubquery(due[:COUNT_LIMIT]), ArraySubquery(held[:COUNT_LIMIT])
+    with index_scans_only(using):
+        rows = list(Partition.objects.using(using).filter(pk__in=scope_keys).values_list("pk", *arrays))
+    return {
+        key: Apart(due.count(True), Count(len(held), "exact" if len(held) < COUNT_LIMIT else "at_least"))
+        for key, due, held in rows
+    }
 
 
 def read_repeating(values: QuerySet[Run, Any]) -> tuple[list[dict[str, Any]], bool]:

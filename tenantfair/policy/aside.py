@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from django.db.models import DateTimeField, Func, Q, Value
+from django.db.models.functions import Cast
 
 from tenantfair.db import Database, wakeups
 from tenantfair.db.plans import index_scans_only
@@ -24,6 +25,13 @@ _LANES_PER_PAGE: Final = 2000
 _BATCHES_PER_SEARCH: Final = 200
 # The year of tenantfair_aside_at().
 _YEAR: Final = 9000
+# The runs of any task that are aside. The days beside that year allow for the session's time zone.
+IS_ASIDE: Final = Q(
+    wake_at__range=(
+        Cast(Value(f"{_YEAR - 1}-12-30"), DateTimeField()),
+        Cast(Value(f"{_YEAR + 1}-01-02"), DateTimeField()),
+    )
+)
 
 
 class Lane(NamedTuple):

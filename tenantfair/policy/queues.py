@@ -17,7 +17,7 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy
 from tenantfair.policy.domain import OWN_TURNS, DefaultPolicy, QueueLimit, describe, edit_policy, get_default
 from tenantfair.policy.pause_ends import ACTOR
-from tenantfair.policy.tenants import UNCHANGED, Unchanged, pause_end
+from tenantfair.policy.tenants import UNCHANGED, Unchanged, later_end, pause_end
 from tenantfair.quantities import shown
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.tenants import run_scope
@@ -77,10 +77,9 @@ def pause_queue(
 
     def columns(row: Policy) -> dict[str, Any]:
         earlier = row.queue_pause_ends.get(name) if name in row.paused_queues else end
-        later = end and earlier and max(end, earlier, key=datetime.fromisoformat)
         return {
             "paused_queues": sorted({*row.paused_queues, name}),
-            "queue_pause_ends": _without_empty(row.queue_pause_ends | {name: later}),
+            "queue_pause_ends": _without_empty(row.queue_pause_ends | {name: later_end(earlier, end)}),
         }
 
     is_routine = end is not None and run_scope() is not None and audit.current_actor() is None

@@ -140,7 +140,8 @@ def pause(
     """Start no more runs of this tenant, or of its group if it is a parent. Running runs end as usual.
 
     Enqueues are still accepted. A worker resumes the tenant at `until`, a future time or a duration such as
-    "2h". Without it the pause lasts until `resume()`, even if an earlier one had an end.
+    "2h". Without it the pause lasts until `resume()`. It never shortens a pause in force, so a task cannot
+    end an operator's.
 
     Raises the errors of `configure()`.
     """
@@ -166,6 +167,11 @@ def pause_end(until: object, now: datetime) -> str:
 def end_text(end: datetime) -> str:
     """Return the end of a pause as text in UTC, which both its column and a move's JSON take."""
     return values.moment(end, what="until").isoformat()
+
+
+def later_end(one: str | None, other: str | None) -> str | None:
+    """Return the end of the longer of two pauses. None is no end."""
+    return one and other and max(one, other, key=datetime.fromisoformat)
 
 
 def resume(
@@ -273,6 +279,10 @@ def _lock_and_update(
         if tenant.group_key not in {None, *locked}:
             raise _Regrouped
         _regroup(partitions, tenant, None if parent is None else locked[parent])
+    if "paused_until" in columns and (tenant.own_pause if tenant.is_held else tenant.paused):
+        # In place, because the source of a move gets the same columns.
+        end = end_text(tenant.paused_until) if tenant.paused_until else None
+        columns["paused_until"] = later_end(end, columns["paused_until"])
     write_columns(own, **columns)
     return options_of(own.get())
 

@@ -32,8 +32,7 @@ UNFINISHED: Final[tuple[State, ...]] = ("queued", "ready", "claimed", "scheduled
 Word = Literal[
     "running", "due", "scheduled", "retrying", "waiting", "poisoned", "failed", "completed", "cancelled"
 ]
-# The filters that are not states, with the states of their runs. A retrying run is also due or scheduled, so
-# those two filters select it as well.
+# The filters that are not states, with the states of their runs.
 GROUPS: Final[Mapping[str, tuple[State, ...]]] = {
     "running": ("claimed",),
     "due": ("queued", "ready"),
@@ -56,6 +55,8 @@ IS_UNCLAIMED: Final = Q(claim_token__isnull=True)
 IS_RETRYING: Final = IS_UNADMITTED & (
     Q(failures__gt=PAST_FAILURES) | Q(claim_attempts__gt=0) | Q(claim_abandons__gt=0)
 )
+# A wait for a signal that has a timeout is stored like a scheduled run.
+IS_TIMED_WAIT: Final = Q(wait_until=F("wake_at"))
 IS_NOT_IMPORTABLE: Final = IS_UNADMITTED & Q(
     claim_abandons__gt=0, **{"errors__-1__exception_class_path": "builtins.ImportError"}
 )
@@ -120,8 +121,14 @@ def is_in(states: Collection[State]) -> Q:
 
 
 def is_named(name: str) -> Q:
-    """Return the condition of the filter `name`, for rows that an index has found."""
-    return IS_RETRYING if name == "retrying" else is_in(states_named(name))
+    """Return the condition of the filter `name`, for rows that an index has found.
+
+    `due` and `scheduled` leave out the runs that people see as retrying or waiting.
+    """
+    if name == "retrying":
+        return IS_RETRYING
+    spared = {"due": ~IS_RETRYING, "scheduled": ~IS_RETRYING & ~IS_TIMED_WAIT}
+    return is_in(states_named(name)) & spared.get(name, Q())
 
 
 def state_of(row: Run, *, now: datetime | None = None) -> State:

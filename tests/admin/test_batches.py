@@ -22,6 +22,7 @@ from tenantfair.testing import drain
 from tests.support.admin_pages import (
     EVERYTHING,
     ask,
+    is_missing,
     messages_of,
     most_rows_read,
     page_of,
@@ -186,7 +187,7 @@ def test_a_batch_is_found_and_cancelled_on_its_database(east, admin_client):
     batch_id = runs.enqueue_batch([MEMBER], tenant_id="emca")
     on_east = f"{LIST}?database={east}"
 
-    assert admin_client.get(batch_url(batch_id)).status_code == 404
+    assert is_missing(admin_client.get(batch_url(batch_id)))
     assert admin_client.get(f"{LIST}?q={batch_id}")["Location"].endswith(f"database={east}")
     act(admin_client, "cancel_batches", batch_id, url=on_east, post="yes")
 
@@ -269,7 +270,7 @@ def test_staff_who_see_a_tenant_but_none_of_its_runs_do_not_see_its_batches(staf
     monkeypatch.setattr(RunAdmin, "get_queryset", lambda *args: all_runs(*args).filter(scope_key="acme"))
     monkeypatch.setattr(PartitionAdmin, "get_queryset", lambda *args: all_tenants(*args).exclude(pk="other"))
 
-    assert [staff.get(batch_url(each)).status_code for each in (own, hidden)] == [200, 404]
+    assert [is_missing(staff.get(batch_url(each))) for each in (own, hidden)] == [False, True]
 
 
 def test_one_request_changes_a_bounded_number_of_runs_and_can_be_repeated(staff, monkeypatch):

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from datetime import timedelta
 from itertools import product
 from types import ModuleType
+from urllib.parse import quote
 
 import pytest
 from django.contrib import admin
@@ -16,9 +17,10 @@ from django.utils import timezone, translation
 
 from tenantfair import audit, policy
 from tenantfair.admin.base.links import quoted_id
-from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run, WorkerStatus
+from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Policy, Run, WorkerStatus
 from tenantfair.monitoring import activity
-from tests.support.admin_pages import Page, person
+from tests.support.admin_crawl import HIDDEN_CAP, MARK, crawl, give_hidden_relatives
+from tests.support.admin_pages import Page, is_missing, person, versions_at
 from tests.support.factories import STATES, policy_in_force, run_in, worker_status
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db]
@@ -46,10 +48,14 @@ CHANGERS = {
     "partition add": "override_cap",
     "partition change": "override_cap",
     "partition reset_overrides": "override_cap",
+    "partition set_overrides": "override_cap",
     "partition pause_scopes": "override_cap",
     "partition resume_scopes": "override_cap",
     "partition remove": "remove_tenant",
     "policy change": "change_policy",
+    "task pause": "change_policy",
+    "queue pause": "change_policy",
+    "queue limit": "change_policy",
     "lease reap": "reap_lease",
     "lease gates": "change_policy",
     "workerstatus drain_workers": "drain_worker",
@@ -71,7 +77,9 @@ QUERIES = {
 TYPED = {
     "partition add": {"tenant": "newcomer", "max_active": 3},
     "partition change": {"max_active": 3},
+    "partition set_overrides": {"cap": 3},
     "policy change": {"max_active": 3},
+    "queue limit": {"cap": 3},
     "periodictask add": {
         "tenant": "acme",
         "name": "new",
@@ -81,6 +89,11 @@ TYPED = {
     },
     "periodictask change": {"task": "tests.support.tasks.add", "args": "[1, 2]"},
 }
+SETTINGS = (Policy, Partition, PeriodicTask)
+WORK = (Run, Batch, WorkerStatus)
+# They add or remove a row of those tables, or change only its counters.
+OVERWRITE_NOTHING = {"partition add", "partition remove", "periodictask add", "periodictask run_now"}
+OVERWRITE_NOTHING |= {name for name in CHANGERS if name.startswith(("run ", "batch ", "lease reap"))}
 SECRET = "4111-1111"
 
 
@@ -112,6 +125,7 @@ class Tenant:
         batch = Batch.objects.create(scope_key=name, stages=[[SECRET]], on_failure=SECRET)
         run_in("poisoned", **texts, batch_id=batch.pk, batch_stage=0)
         connection.cursor().execute("SELECT tenantfair_fold()")
+        self.names = {"task": texts["task_path"], "queue": name}
         self.ids = {
             "batch": batch.pk,
             "run": self.runs["failed"].pk,
@@ -132,12 +146,17 @@ class Tenant:
                 ids = [quoted_id(str(self.ids[model]))] if pattern.pattern.converters else []
                 for query in QUERIES.get(name, [""]):
                     yield name, reverse(f"admin:{pattern.name}", args=ids) + query, None
+            listed = reverse(f"admin:tenantfair_{model}_changelist")
             own = {"lease": ["reap", "gates"], "periodictask": ["delete_selected"]}.get(model, [])
             for action in [*page.actions, *own]:
                 chosen = self.runs["queued"].pk if action == "cancel_runs" else self.ids[model]
                 fields = {"action": action, "_selected_action": chosen}
-                fields |= {"expected_version": policy.get_default().version} if action == "gates" else {}
-                yield f"{model} {action}", reverse(f"admin:tenantfair_{model}_changelist"), fields
+                fields |= {"expected_version": 0} if action == "gates" else {}
+                yield f"{model} {action}", listed, fields
+            if model in {"task", "queue"}:
+                yield f"{model} pause", listed, {"action": "pause", "name": self.names[model]}
+            if model == "queue":
+                yield "queue limit", f"{listed}?limit={quote(self.name)}", None
 
 
 def send(client, url, fields):
@@ -153,11 +172,8 @@ def undone():
         transaction.set_rollback(True)
 
 
-def stored():
-    return [
-        list(model.objects.order_by("pk").values())
-        for model in (Run, Batch, Partition, PeriodicTask, WorkerStatus, AuditEntry)
-    ]
+def stored(models=(*SETTINGS, *WORK, AuditEntry)):
+    return [list(model.objects.order_by("pk").values()) for model in models]
 
 
 def staff_without(*missing, name="staff"):
@@ -200,30 +216,83 @@ def test_no_other_permission_opens_a_models_pages(acme, model):
         assert client.get(url).status_code == client.post(url, fields).status_code == 403, url
 
 
-def test_each_change_needs_its_permission_and_a_post(acme):
+def filled_in(client, name, url, fields):
+    """Return what a browser would post to make a change, from the page as it is now."""
+    if name == "periodictask run_now":
+        PeriodicTask.objects.update(task="tests.support.tasks.add", args=[1, 2])
+    if name == "partition resume_scopes":
+        policy.pause("acme")
+    form = Page(send(client, url, fields).content.decode()).fields
+    form = {"missed": "skip", **form, **(fields or {}), **TYPED.get(name, {}), "post": "yes"}
+    form |= versions_at(client, url) if fields else {}
+    for box in ("paused", "_pause", "_resume"):
+        form.pop(box, None)
+    return {} if name.endswith("changelist") else form
+
+
+def test_each_change_needs_its_permission_and_a_post_and_is_in_the_history(acme):
     trusted = staff_without()
     lacking = {needed: staff_without(needed, name=needed) for needed in set(CHANGERS.values())}
-    changed = set()
+    changed, recorded = set(), set()
     for name, url, fields in acme.requests():
         with undone():
-            if name == "periodictask run_now":
-                PeriodicTask.objects.update(task="tests.support.tasks.add", args=[1, 2])
-            if name == "partition resume_scopes":
-                policy.pause("acme")
-            before = stored()
+            form, before = filled_in(trusted, name, url, fields), stored()
             trusted.get(url, {**fields, "post": "yes"} if fields else None)
             assert stored() == before, name
-            form = Page(send(trusted, url, fields).content.decode()).fields
-            form = {"missed": "skip", **form, **(fields or {}), **TYPED.get(name, {}), "post": "yes"}
-            form.pop("paused", None)
-            form = {} if name.endswith("changelist") else form
             if name in CHANGERS:
                 lacking[CHANGERS[name]].post(url, form)
                 assert stored() == before, name
             trusted.post(url, form)
             changed |= {name} if stored() != before else set()
+            recorded |= {name} if AuditEntry.objects.filter(actor="staff") else set()
 
-    assert changed == CHANGERS.keys()
+    assert changed == recorded == CHANGERS.keys()
+
+
+def test_a_second_click_changes_nothing_and_is_no_error(acme):
+    client = staff_without()
+    for name, url, fields in (each for each in acme.requests() if each[0] in CHANGERS):
+        with undone():
+            form = filled_in(client, name, url, fields)
+            client.post(url, form, follow=True)
+            before = stored(SETTINGS + WORK)
+
+            second = client.post(url, form, follow=True)
+
+            assert second.status_code == 200, name
+            # A removal goes on where it had to stop.
+            assert stored(SETTINGS + WORK) == before or name == "partition remove", name
+            assert "Nothing was saved" not in second.text, name
+
+
+def test_no_form_overwrites_a_setting_that_has_changed_since_it_was_shown(acme):
+    client, checked = staff_without(), set()
+    for name, url, fields in acme.requests():
+        with undone():
+            form, before = filled_in(client, name, url, fields), stored(SETTINGS)
+            with undone():
+                client.post(url, form)
+                if stored(SETTINGS) == before or name in OVERWRITE_NOTHING:
+                    continue
+            policy.put_override("acme", 7)
+            policy.resume("acme")
+            policy.pause("acme", until="1h")
+            policy.put_default(7)
+            policy.put_reaper(enabled=True, dry_run_only=True)
+            policy.pause_task("acme.acme")
+            policy.pause_queue("acme", until="1h")
+            policy.limit_queue("acme", cap=7)
+            PeriodicTask.objects.update(enabled=False)
+            before = stored(SETTINGS)
+
+            answer = client.post(url, form, follow=True)
+
+            assert stored(SETTINGS) == before, name
+            # A task's pause has no length, so the other operator has done just what was asked.
+            assert "changed in the meantime" in answer.text or name == "task pause", name
+            checked.add(name.split()[0])
+
+    assert checked == {"partition", "policy", "task", "queue", "lease", "periodictask"}
 
 
 def test_text_stays_text_and_payloads_need_their_permission(worker):
@@ -284,12 +353,33 @@ def test_limited_staff_learn_nothing_of_another_tenant(acme, worker, settings, l
     for (name, url, fields), earlier in zip(own, before, strict=True):
         assert reading(send(client, url, fields)) == earlier, (name, url)
     for name, url, fields in (
-        each for each in requests(rival) if each not in own and each[0] != "lease gates"
+        each for each in requests(rival) if each not in own and CHANGERS.get(each[0]) != "change_policy"
     ):
-        assert client.post(url, {**(fields or {}), "post": "yes"}).status_code == 404, name
-        assert fields or client.get(url).status_code == 404, name
+        before = stored()
+        answer = client.post(url, {**(fields or {}), "post": "yes"})
+        assert name == "lease reap" or is_missing(answer), name
+        assert stored() == before, name
+        assert fields or is_missing(client.get(url)), name
     for model in ("dashboard", "batch", "lease", "workerstatus", "auditentry"):
         assert b"acme" in client.get(reverse(f"admin:tenantfair_{model}_changelist")).content, model
+
+
+@pytest.mark.parametrize("has_many_databases", [False, True])
+def test_limited_staff_read_nothing_of_a_parent_a_neighbour_or_a_former_holder(
+    request, worker, settings, admin_client, has_many_databases
+):
+    if has_many_databases:
+        request.getfixturevalue("east")
+    give_hidden_relatives(admin_client, "acme")
+    acme = Tenant("acme", worker)
+    assert MARK in admin_client.get("/admin/tenantfair/partition/acme/history/").text
+    serve(settings, PAGES, ["run", "partition", "periodictask"])
+    starts = [url for _name, url, fields in acme.requests() if fields is None]
+
+    seen = crawl(staff_without(), starts)
+
+    assert len(seen) > len(starts)
+    assert [url for url, html in seen.items() if MARK in html or HIDDEN_CAP.search(html)] == []
 
 
 @pytest.mark.parametrize(("model", "text"), [("auditentry", b"acme"), ("dashboard", b"1 lease has expired")])

@@ -5,7 +5,7 @@ from django.urls import reverse
 
 from tenantfair import audit, policy
 from tenantfair.models import AuditEntry
-from tests.support.admin_pages import page_of, partition_url, partitions_url, person
+from tests.support.admin_pages import act_on_tenants, page_of, partition_url, person
 from tests.support.factories import policy_in_force
 
 pytestmark = pytest.mark.django_db
@@ -27,9 +27,7 @@ def history_url(query=""):
 
 
 def test_an_action_in_the_admin_is_recorded_as_its_user():
-    person("override_cap", name="night shift").post(
-        partitions_url(), {"action": "pause_scopes", "_selected_action": ["acme"]}
-    )
+    act_on_tenants(person("override_cap", name="night shift"), "pause_scopes", "acme")
 
     entry = AuditEntry.objects.latest("at")
     assert (entry.actor, entry.scope_key, entry.after) == ("night shift", "acme", {"paused": True})
@@ -73,3 +71,15 @@ def test_limited_staff_see_neither_other_tenants_nor_the_policy():
         assert "not set → 7" in text
         assert "globex" not in text
         assert "sales" not in text
+
+
+@pytest.mark.parametrize("term", ["ada", "imports", "shop.sync"])
+def test_the_search_finds_an_actor_a_queue_and_a_task(admin_client, term):
+    with audit.acting_as("ada"):
+        policy.put_override("acme", 4)
+    policy.pause_queue("imports")
+    policy.pause_task("shop.sync")
+
+    (entry,) = admin_client.get("/admin/tenantfair/auditentry/", {"q": term}).context["cl"].result_list
+
+    assert term in f"{entry.actor} {entry.after}"

@@ -80,7 +80,7 @@ def test_the_gates_refuse_a_reap_and_are_set_by_compare_and_set():
     client.post(URL, {"action": "gates", "enabled": "on", "expected_version": version}, follow=True)
     stale_form = client.post(URL, {"action": "gates", "expected_version": version}, follow=True)
 
-    assert "changed in the meantime" in messages_of(stale_form)[0]
+    assert "changed in the meantime" in page_of(stale_form).text
     assert (policy.get_default().reaper_enabled, policy.get_default().reaper_dry_run_only) == (True, False)
     assert AuditEntry.objects.get(actor="staff").after == OPEN
     assert client.post(URL, {"action": "gates"}).status_code == client.post(URL).status_code == 400
@@ -97,8 +97,7 @@ def test_limited_staff_see_and_reap_only_their_own_tenants_leases():
     assert "1 expired lease " in page.text
     assert "globex" not in page.text
     assert page_of(reap(client, listed="1")).fields["_selected_action"] == [str(own)]
-    for chosen in ([own, other], ["no id"]):
-        assert reap(client, *chosen, post="yes").status_code == 404
+    assert reap(client, "no id", post="yes").status_code == 404
     assert client.post(URL, {"action": "gates", "expected_version": 1}).status_code == 403
-    reap(client, own, post="yes")
+    reap(client, own, other, post="yes")
     assert [each.run_id for each in leases.stale()] == [other.run_id]

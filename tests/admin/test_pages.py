@@ -11,6 +11,7 @@ from types import ModuleType
 from typing import Any
 
 import pytest
+from django.contrib import admin
 from django.contrib.admin import AdminSite, ModelAdmin
 from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
@@ -29,6 +30,7 @@ from tests.support.admin_pages import (
     EVERYTHING,
     OVERVIEW_URL,
     POLICY_URL,
+    is_missing,
     page_of,
     partition_url,
     partitions_url,
@@ -293,17 +295,17 @@ class TestStaffLimitedToTenants:
         hidden = run_in("failed", tenant_id="rival")
         policy.put_override("rival", 1)
 
-        assert staff.get(f"/admin/tenantfair/run/{hidden.pk}/change/").status_code == 404
-        assert staff.get("/admin/tenantfair/partition/rival/change/").status_code == 404
+        assert is_missing(staff.get(f"/admin/tenantfair/run/{hidden.pk}/change/"))
+        assert is_missing(staff.get("/admin/tenantfair/partition/rival/change/"))
         retry = {"action": "retry_runs", "_selected_action": hidden.pk, "post": "yes"}
-        assert staff.post("/admin/tenantfair/run/", retry).status_code == 404
+        assert is_missing(staff.post("/admin/tenantfair/run/", retry))
         reset = {
             "action": "reset_overrides",
             "_selected_action": "rival",
             "post": "yes",
             "expected_version": 1,
         }
-        assert staff.post("/admin/tenantfair/partition/", reset).status_code == 404
+        assert is_missing(staff.post("/admin/tenantfair/partition/", reset))
 
     @pytest.mark.parametrize("cap", [None, 3], ids=["known", "overridden"])
     @pytest.mark.parametrize("fields", [{"tenant": "rival"}, {"tenantless": "on"}], ids=["tenant", "none"])
@@ -349,3 +351,22 @@ class TestStaffLimitedToTenants:
 
 def test_the_admin_passes_djangos_own_checks() -> None:
     call_command("check")
+
+
+def test_the_manuals_recipe_limits_a_customers_staff_and_no_superuser(settings, monkeypatch, admin_client):
+    manual = (Path(__file__).parents[2] / "docs/on-call/admin.md").read_text()
+    (recipe,) = (code for code in re.findall(r"```python\n(.*?)```", manual, re.S) if "unregister" in code)
+    site, urls = admin.AdminSite(), ModuleType("urls")
+    site.register(Run)
+    for holder in (admin, admin.sites):
+        monkeypatch.setattr(holder, "site", site)
+    exec(recipe, {})
+    vars(urls)["urlpatterns"] = [path("admin/", site.urls)]
+    settings.ROOT_URLCONF = urls
+    Run.objects.all().delete()
+    for tenant in ("acme", "globex"):
+        run_in("queued", tenant_id=tenant)
+
+    pages = [each.get("/admin/tenantfair/run/") for each in (person("view_run", name="acme"), admin_client)]
+
+    assert [len(page.context["cl"].result_list) for page in pages] == [1, 2]

@@ -13,7 +13,7 @@ from tenantfair.periodic import fire_due
 from tests.admin.limited_urls import AcmePeriodicTaskAdmin
 from tests.admin.test_every_page import PAGES, serve
 from tests.periodic.support import HERE, REPORT, at, configure, daily, row
-from tests.support.admin_pages import ask, messages_of, page_of, person
+from tests.support.admin_pages import ask, is_missing, messages_of, page_of, person, versions_at
 from tests.support.factories import run_in
 from tests.support.tasks import echo
 
@@ -54,7 +54,8 @@ def test_a_row_is_added_fired_shown_and_deleted():
     )
     assert exact_time(at("2090-01-02 06:00")) in listed.text
     assert all(exact_time(at(f"2090-01-0{day} 06:00")) in page.text for day in (1, 2))
-    assert client.post(url("delete", task.pk), {"post": "yes"}).status_code == 302
+    deletion = url("delete", task.pk)
+    assert client.post(deletion, page_of(client.get(deletion)).fields).status_code == 302
     assert not PeriodicTask.objects.exists()
 
 
@@ -138,9 +139,10 @@ def test_limited_staff_neither_see_nor_enter_another_tenant(monkeypatch):
     own, other = row(), row(tenant="globex")
     client = person(*ALL)
     assert "globex" not in page_of(client.get(url("changelist"))).text
-    assert client.post(url("change", other.pk), TYPED).status_code == 404
+    assert is_missing(client.post(url("change", other.pk), TYPED))
     for address in (url("add"), url("change", own.pk)):
-        assert errors_of(client.post(address, TYPED | {"tenant": "globex"})).keys() == {"tenant"}
+        fields = TYPED | versions_at(client, address)
+        assert errors_of(client.post(address, fields | {"tenant": "globex"})).keys() == {"tenant"}
     assert client.post(url("add"), TYPED | {"name": "second"}).status_code == 302
     assert sorted(PeriodicTask.objects.values_list("tenant", flat=True)) == ["acme", "acme", "globex"]
 
@@ -190,7 +192,7 @@ def test_run_now_gives_a_row_a_run_that_counts_as_its_last_and_leaves_its_ticks(
     stored = PeriodicTask.objects.get(name="daily")
     runs = Run.objects.filter(task_path=REPORT, tick__isnull=False).order_by("-pk")
     assert (stored.last_runs, stored.last_tick_at) == ([str(run.run_id) for run in runs], None)
-    assert AuditEntry.objects.filter(action="run_now", actor="staff", scope_key="acme").count() == 4
+    assert AuditEntry.objects.filter(action="run_now", actor="staff", scope_key="acme").count() == 6
 
 
 def test_run_now_fires_an_entry_for_each_tenant_after_a_question(settings):
@@ -198,7 +200,7 @@ def test_run_now_fires_an_entry_for_each_tenant_after_a_question(settings):
     client, address = person(*ALL), url("run_entry") + "?name="
 
     assert person("view_periodictask", name="viewer").post(address + "a").status_code == 403
-    assert client.post(address + "c").status_code == 404
+    assert is_missing(client.post(address + "c"))
     assert client.get(address + "a").status_code == 200
     assert not Run.objects.exists()
     assert messages_of(client.post(address + "a", follow=True)) == ["3 runs were enqueued."]
@@ -229,18 +231,22 @@ def test_limited_staff_neither_see_nor_run_the_entries(settings, limited):
 def test_limited_staff_set_only_the_schedulable_tasks(monkeypatch, view, typed, listed):
     client, address = person(*ALL), url(view, *[row().pk] if view == "change" else [])
     stored = list(PeriodicTask.objects.values())
-    ((field, (message,)),) = errors_of(client.post(address, TYPED | typed)).items()
+    fields = TYPED | typed | versions_at(client, address)
+    ((field, (message,)),) = errors_of(client.post(address, fields)).items()
     assert (field, "schedulable_tasks" in message) == (*typed, True)
     assert list(PeriodicTask.objects.values()) == stored
 
     monkeypatch.setattr(AcmePeriodicTaskAdmin, "schedulable_tasks", [listed])
-    assert client.post(address, TYPED | typed).status_code == 302
+    assert client.post(address, fields).status_code == 302
 
 
 @pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_change_the_schedule_of_any_task():
     address = url("change", row(kwargs={"days": 7}).pk)
-    person(*ALL).post(address, TYPED | {"cron": "0 9 * * *", "kwargs": '{ "days":7 }'})
+    client = person(*ALL)
+    client.post(
+        address, TYPED | versions_at(client, address) | {"cron": "0 9 * * *", "kwargs": '{ "days":7 }'}
+    )
     assert PeriodicTask.objects.get().cron == "0 9 * * *"
 
 

@@ -11,7 +11,7 @@ from django.test import Client
 
 from tenantfair import policy
 from tenantfair.models import Policy
-from tests.support.admin_pages import POLICY_URL, messages_of, page_of, person
+from tests.support.admin_pages import POLICY_URL, is_missing, messages_of, page_of, person
 from tests.support.db.rows import result
 from tests.support.db.threads import in_django_thread
 from tests.support.factories import policy_in_force, run_in
@@ -86,7 +86,7 @@ def test_a_stale_form_shows_both_values_and_changes_nothing(editor: Client) -> N
 
     text = page_of(save(editor, max_active=12)).text
 
-    assert "it is now default cap 15, scan budget 32 (version 2), and you asked for default cap 12" in text
+    assert "it is now default cap 15, scan budget 32, and you asked for default cap 12" in text
     assert values() == (15, 32, 2)
     assert log() == []
 
@@ -105,7 +105,7 @@ def test_a_race_lost_after_the_check_is_shown_the_same_way(
 
     text = page_of(save(editor, max_active=12)).text
 
-    assert "it is now default cap 15, scan budget 32 (version 2), and you asked for default cap 12" in text
+    assert "it is now default cap 15, scan budget 32, and you asked for default cap 12" in text
     assert values() == (15, 32, 2)
     assert log() == []
 
@@ -154,7 +154,7 @@ def test_without_its_row_the_list_says_how_it_comes_back(editor: Client) -> None
     Policy.objects.all().delete()
 
     assert "There is no policy row." in page_of(editor.get(LIST_URL)).text
-    assert editor.get(POLICY_URL).status_code == 404
+    assert is_missing(editor.get(POLICY_URL))
 
 
 def test_whoever_may_not_look_is_told_nothing_about_the_row() -> None:

@@ -11,12 +11,21 @@ from django.test.utils import CaptureQueriesContext
 from django.utils.html import strip_tags
 
 from tenantfair import policy
+from tenantfair.admin.base.breakdown import Pause
 from tenantfair.admin.runs import listing
 from tenantfair.db.plans import index_scans_only, without_sorts
 from tenantfair.models import AuditEntry, Run
 from tenantfair.monitoring import backlog, breakdown
 from tests.admin.test_every_page import PAGES, serve
-from tests.support.admin_pages import messages_of, most_rows_read, page_of, person, run_url, runs_url
+from tests.support.admin_pages import (
+    messages_of,
+    most_rows_read,
+    page_of,
+    person,
+    run_url,
+    runs_url,
+    versions_at,
+)
 from tests.support.factories import LONG_AGO, claim, policy_in_force, run_in, worker_status
 from tests.support.monitoring.figures import add_runs, take_a_pass
 
@@ -63,7 +72,7 @@ def test_the_list_and_a_tasks_page_show_the_same_counts_failure_rate_and_duratio
     listed = table(client.get(TASKS))
     one = client.get(TASKS, {"task": "shop.slow"})
 
-    counts = {"running": "1", "due": "1", "scheduled": "1", "retrying": "1", "completed": "3", "failed": "1"}
+    counts = {"running": "1", "due": "0", "scheduled": "1", "retrying": "1", "completed": "3", "failed": "1"}
     assert listed["shop.slow"] == counts | {"failure rate": "25 %", "mean duration": "30 s"}
     assert listed["celery:shop.fast"]["mean duration"] == "250 ms"
     tiles = {tile.label: tile.value for tiles in one.context["tile_rows"] for tile in tiles}
@@ -130,7 +139,8 @@ def test_no_statement_reads_more_runs_than_the_window(monkeypatch, settings, lim
 @pytest.mark.parametrize(("address", "column"), [(TASKS, "paused_tasks"), (QUEUES, "paused_queues")])
 def test_the_button_pauses_and_resumes_for_those_who_may_change_the_policy(address, column):
     viewer, operator = person(*VIEW, name="viewer"), person(*VIEW, "change_policy")
-    fields = {"action": "pause", "name": "a.b"}
+    run_in("queued", task_path="a.b", queue_name="a.b")
+    fields = {"action": "pause", "name": "a.b", "expected_version": Pause(is_paused=False).version}
     assert viewer.post(address, fields).status_code == 403
     assert [operator.post(address, fields | bad).status_code for bad in ({"name": ""}, {"action": "x"})] == [
         400
@@ -142,9 +152,9 @@ def test_the_button_pauses_and_resumes_for_those_who_may_change_the_policy(addre
     assert AuditEntry.objects.latest("id").actor == "staff"
     assert 'value="resume"' in paused.text
     assert 'value="resume"' not in viewer.get(address).text
-    assert messages_of(operator.post(address, fields | {"action": "resume"}, follow=True)) == [
-        '"a.b" is resumed.'
-    ]
+    assert messages_of(
+        operator.post(address, fields | {"action": "resume"} | versions_at(operator, address), follow=True)
+    ) == ['"a.b" is resumed.']
     assert getattr(policy.get_default(), column) == ()
 
 
@@ -175,15 +185,20 @@ def test_a_held_run_is_counted_on_its_tasks_page_and_explained_on_its_own(django
 def test_a_queues_limit_is_set_shown_and_removed(admin_client):
     url = f"{QUEUES}?limit=llm"
     for bad in ({"cap": "0"}, {"rate": "fast"}, {"burst": "2"}):
-        assert admin_client.post(url, bad).context["form"].errors.keys() == bad.keys()
+        assert (
+            admin_client.post(url, bad | versions_at(admin_client, url)).context["form"].errors.keys()
+            == bad.keys()
+        )
     assert policy.get_default().queue_limits == {}
 
-    response = admin_client.post(url, {"cap": "20", "rate": "500 per minute"}, follow=True)
+    response = admin_client.post(
+        url, {"cap": "20", "rate": "500 per minute"} | versions_at(admin_client, url), follow=True
+    )
     assert table(response)["llm"]["limit"] == "Cap 20, Rate 500/m"
     assert url in response.text
     assert "admin" in AuditEntry.objects.latest("pk").actor
     assert 'value="500/m"' in admin_client.get(url).text
-    admin_client.post(url, {"cap": ""})
+    admin_client.post(url, {"cap": ""} | versions_at(admin_client, url))
     assert policy.get_default().queue_limits == {}
 
 

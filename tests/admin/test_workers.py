@@ -115,7 +115,7 @@ def test_a_drain_is_confirmed_first_and_asks_only_the_chosen_live_workers(busy):
 def test_a_worker_that_stopped_before_the_confirmation_is_no_error(busy):
     WorkerStatus.objects.all().delete()
     (message,) = messages_of(drain(person("view_workerstatus", "drain_worker"), busy, post="yes"))
-    assert "has stopped meanwhile" in message
+    assert message == "1 of the chosen rows no longer exists."
 
 
 @pytest.mark.urls("tests.admin.limited_urls")

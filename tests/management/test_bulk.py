@@ -163,9 +163,9 @@ def test_with_many_databases_it_works_on_the_tenants_database_or_on_each(command
     [
         ("running", "1 run: 1 running"),
         ("claimed", "1 run: 1 running"),
-        ("due", "3 runs: 2 due, 1 retrying"),
+        ("due", "2 runs: 2 due"),
         ("queued", "2 runs: 1 due, 1 retrying"),
-        ("scheduled", "2 runs: 1 scheduled, 1 retrying"),
+        ("scheduled", "1 run: 1 scheduled"),
         ("retrying", "2 runs: 2 retrying"),
         ("waiting", "1 run: 1 waiting for a signal or a key"),
         ("retrying --state due", "4 runs: 2 due, 2 retrying"),

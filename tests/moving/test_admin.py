@@ -5,13 +5,20 @@ import pytest
 from tenantfair import policy
 from tenantfair.models import Partition
 from tests.moving.support import claim, enqueue, everything, ids_on, move, partition
-from tests.support.admin_pages import EVERYTHING, messages_of, page_of, partition_url, partitions_url, person
+from tests.support.admin_pages import (
+    EVERYTHING,
+    act_on_tenants,
+    messages_of,
+    page_of,
+    partition_url,
+    partitions_url,
+    person,
+)
 from tests.support.db.many_databases import PLACED
 
 
 def act(client, action, **fields):
-    values = {"action": action, "_selected_action": ["acme"], **fields}
-    return messages_of(client.post(partitions_url(), values, follow=True))
+    return messages_of(act_on_tenants(client, action, "acme", **fields))
 
 
 def test_a_tenant_that_has_left_is_not_changed(east):
@@ -25,7 +32,7 @@ def test_a_tenant_that_has_left_is_not_changed(east):
 
     assert "Change its limits there" in page.text
     assert "none of its runs starts on this database" in page.text
-    assert "were left alone" in act(client, "pause_scopes")[0]
+    assert "was left alone" in act(client, "pause_scopes")[0]
     assert everything() == before
 
 

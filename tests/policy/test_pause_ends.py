@@ -63,12 +63,13 @@ def test_an_end_that_is_past_or_unreadable_writes_nothing(end):
     assert raised.value.option == "until"
 
 
-def test_each_pause_replaces_the_end_and_other_edits_keep_it():
+def test_a_pause_never_shortens_another_and_other_edits_keep_the_end():
     end = DATABASE.now() + HOUR
-    policy.pause("acme")
 
-    for given in (end, end, end + HOUR, None, end):
-        assert policy.pause("acme", until=given).paused_until == given
+    for given, kept in [(end, end), (end + HOUR, end + HOUR), (end, end + HOUR), (None, None), (end, None)]:
+        assert policy.pause("acme", until=given).paused_until == kept
+    policy.resume("acme")
+    policy.pause("acme", until=end)
     policy.put_override("acme", 3)
     assert policy.configure("acme", weight=2, parent="group").paused_until == end
     assert policy.resume("acme").paused_until is None
@@ -104,7 +105,7 @@ def test_a_worker_resumes_the_tenant_and_the_history_says_so():
 
     with running(Worker(interval=0.05)):
         until(completed.exists, "the worker has passed the paused tenant")
-        policy.pause("acme", until="50ms")
+        Partition.objects.filter(pk="acme").update(paused_until=DATABASE.now())
         until(completed.filter(tenant_id="acme").exists, "the tenant is resumed")
 
     entry = AuditEntry.objects.filter(scope_key="acme").latest("id")

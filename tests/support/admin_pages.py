@@ -102,6 +102,26 @@ def messages_of(response: Any) -> list[str]:
     return [str(message) for message in response.context["messages"]]
 
 
+def is_missing(response: Any) -> bool:
+    """Return whether a request for a row was answered as for one that does not exist."""
+    if response.status_code != 302:
+        return response.status_code == 404
+    said = messages_of(response.client.get(response.url, follow=True))
+    return any("no longer" in message for message in said)
+
+
+def versions_at(client: Client, url: str) -> dict[str, list[str]]:
+    """Return the versions that a browser would send from a page."""
+    fields = page_of(client.get(url)).fields
+    return {name: values for name, values in fields.items() if "expected_version" in name}
+
+
+def act_on_tenants(client: Client, action: str, *tenants: str, query: str = "", **typed: Any) -> Any:
+    """Tick tenants in the list as it is now, and press an action's button."""
+    fields = versions_at(client, partitions_url(query)) | {"action": action, "_selected_action": tenants}
+    return client.post(partitions_url(query), fields | typed, follow=True)
+
+
 def ask(client: Client, url: str) -> tuple[Any, list[str]]:
     """Get a page and return it with every statement that it took."""
     with CaptureQueriesContext(connection) as captured:

@@ -49,6 +49,12 @@ def unless_denied(using: str) -> Iterator[None]:
             raise
 
 
+def record(action: str, scope_key: str | None, **values: Any) -> None:
+    """Add an entry to the history, if the database role may. `before` and `after` must hold no payload."""
+    with unless_denied(current_alias()):
+        audit.record(action, using=current_alias(), scope_key=scope_key, **values)
+
+
 class Access:
     """The runs and tenants that the site's admin classes of those two models show to one request.
 

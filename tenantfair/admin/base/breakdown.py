@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
 from typing import Any, ClassVar, Final, Literal, NamedTuple, TypeVar
 
 from django.contrib import messages
-from django.core.exceptions import BadRequest, PermissionDenied
+from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
 from django.db.models import Model
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern
+from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 
@@ -18,17 +20,31 @@ from tenantfair.admin.base.counts import number, surveyed_due
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import link
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, batched_path, require_tables
+from tenantfair.admin.base.pauses import pause_text
 from tenantfair.admin.base.theme import STYLE_SHEETS
+from tenantfair.admin.base.versions import locked_policy, require_unchanged, shown_version, version_of
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Policy
 from tenantfair.monitoring import Count, breakdown
 from tenantfair.monitoring.breakdown import Breakdown
 from tenantfair.monitoring.figures import LIVE_TENANTS
+from tenantfair.policy import DefaultPolicy
 
 M = TypeVar("M", bound=Model)
 
 LISTED: Final = 100
+
+
+class Pause(NamedTuple):
+    """Whether a task or a queue is paused, and until when."""
+
+    is_paused: bool
+    until: datetime | None = None
+
+    @property
+    def version(self) -> int:
+        return version_of(*self)
 
 
 class Row(NamedTuple):
@@ -36,7 +52,7 @@ class Row(NamedTuple):
 
     name: str
     heading: SafeString
-    is_paused: bool
+    pause: Pause
     cells: list[object]
 
 
@@ -83,6 +99,10 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
         """Return the template and its context."""
         raise NotImplementedError
 
+    def pause_of(self, default: DefaultPolicy, name: str) -> Pause:
+        """Return the pause of one task or queue."""
+        raise NotImplementedError
+
     def _read(self, access: Access) -> Breakdown:
         if not access.is_limited:
             figures = breakdown.read(self.column, access.unhidden_runs)
@@ -104,7 +124,15 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
         if action not in self.switches:
             raise BadRequest("unknown action")
         try:
-            self.switches[action](name, using=access.using)
+            with locked_policy(access.using) as locked:
+                pause = self.pause_of(locked, name)
+                texts = {"stored": pause_text(*pause), "wanted": pause_text(action == "pause")}
+                require_unchanged(shown := shown_version(request), pause.version, **texts)
+                # Otherwise it is as the user wants it already.
+                if shown == pause.version:
+                    self.switches[action](name, using=access.using)
+        except ValidationError as error:
+            self.message_user(request, format_html("{}: {}", quoted(name), error.message), messages.ERROR)
         except InvalidOption as error:
             raise BadRequest("not a name") from error
         except InactiveEngine:
@@ -145,10 +173,8 @@ def notes(figures: Breakdown, found: int = 0) -> list[str]:
     texts = []
     if found > LISTED:
         texts.append(_("%(listed)d of %(found)s are listed.") % {"listed": LISTED, "found": number(found)})
-    if figures.cut_short & {"due", "scheduled", "running"}:
+    if figures.cut_short:
         texts.append(_("A number with + is a lower bound: there are more runs than this page reads."))
     if any(count.kind == "surveyed" for count in figures.beyond.values()):
         texts.append(_("A number with ~ is from the workers' last count."))
-    if any(word == "failed" for _name, word in figures.beyond):
-        texts.append(_("A task without recent outcomes shows its earlier failed runs."))
     return texts

@@ -38,6 +38,20 @@ def number(count: Count | int) -> str:
     return str(count).replace(str(int(count)), digits)
 
 
+def less(count: Count, runs: int) -> Count:
+    """Return a count without some of its runs."""
+    return Count(max(count.value - runs, 0), count.kind)
+
+
+class _Marked(int):
+    """A number of rows that Django's templates print with its mark, where they don't localize it."""
+
+    bound: Count
+
+    def __str__(self) -> str:
+        return number(self.bound)
+
+
 def total(*counts: Count) -> Count:
     """Return the sum, which is exact only if every part is."""
     kind = next((count.kind for count in counts if not count.is_exact), None)
@@ -47,7 +61,7 @@ def total(*counts: Count) -> Count:
 class BoundedPaginator(Paginator):  # type: ignore[type-arg]  # not subscriptable at run time on Django 5.2
     """Counts and pages the first `DEPTH` rows of a queryset, in its own order.
 
-    `count` is exact up to `DEPTH`. For a longer list without a filter, it is PostgreSQL's estimate.
+    `count` is exact up to `DEPTH`. For a longer list it is a lower bound, or without a filter an estimate.
     """
 
     object_list: QuerySet[Any]
@@ -78,7 +92,11 @@ class BoundedPaginator(Paginator):  # type: ignore[type-arg]  # not subscriptabl
 
     @cached_property
     def count(self) -> int:
-        return self.estimate or min(self.reachable.value, DEPTH)
+        if not self.is_capped:
+            return self.reachable.value
+        marked = _Marked(self.estimate or DEPTH)
+        marked.bound = Count(int(marked), "surveyed" if self.estimate else "at_least")
+        return marked
 
     @cached_property
     def num_pages(self) -> int:

@@ -12,7 +12,6 @@ from typing import Any
 from django import forms
 from django.core.exceptions import ValidationError
 from django.utils.formats import get_format
-from django.utils.html import format_html
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
@@ -20,7 +19,7 @@ from tenantfair.admin.base.theme import checkbox, text_area, text_input
 from tenantfair.core.display import printable
 from tenantfair.core.values import MAX_DELAY
 from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidTenant, NotInitialized
-from tenantfair.policy.domain import MAX_VERSION, require_scheduler
+from tenantfair.policy.domain import require_scheduler
 from tenantfair.policy.options import CAP, UNLIMITED, UNLIMITED_TEXT
 from tenantfair.quantities import parse_duration, parse_rate, read_seconds
 from tenantfair.tenants import MAX_BYTES, validate_tenant
@@ -86,7 +85,7 @@ class PauseLengthField(forms.CharField):
     """How long a pause lasts, cleaned to a timedelta; None if it is empty. A bare number is refused."""
 
     def __init__(self) -> None:
-        text = gettext_lazy("Such as 30m or 2h, from now. The tenant is then resumed.")
+        text = gettext_lazy("Such as 30m or 2h, from now. To shorten a pause, resume first.")
         super().__init__(widget=text_input(), required=False, label=gettext_lazy("Pause for"), help_text=text)
 
     def clean(self, value: Any) -> timedelta | None:
@@ -168,11 +167,6 @@ def cap_field(label: Any, help_text: Any, *, required: bool) -> forms.IntegerFie
     )
 
 
-def version_field() -> forms.IntegerField:
-    """Return the hidden field that carries the version of the row that the user saw."""
-    return forms.IntegerField(widget=forms.HiddenInput, min_value=0, max_value=MAX_VERSION)
-
-
 def require_option_support(alias: str) -> None:
     """Raise `ValidationError` if the database uses FIFO or not initialised, and so has no options."""
     try:
@@ -195,19 +189,3 @@ def value_text(value: object) -> str:
 def values_text(form: forms.BaseForm, names: list[str], values: Mapping[str, Any]) -> list[str]:
     """Return the label and the value of each named field, for the message about a conflict."""
     return [f"{form.fields[name].label}: {value_text(values[name])}" for name in names]
-
-
-def conflict(*, stored: Any, wanted: Any, version: int) -> ValidationError:
-    """Return the error for a form whose row was changed meanwhile. It shows both values."""
-    return ValidationError(
-        format_html(
-            '{} <a href="">{}</a>',
-            _(
-                "This was changed in the meantime: it is now %(stored)s (version %(version)d), and you"
-                " asked for %(wanted)s. Nothing was saved."
-            )
-            % {"stored": stored, "wanted": wanted, "version": version},
-            _("Show the page as it is now."),
-        ),
-        code="stale",
-    )

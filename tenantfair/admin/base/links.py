@@ -16,13 +16,14 @@ from django.utils.translation import gettext as _
 
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.counts import number
+from tenantfair.admin.base.counts import less, number
 from tenantfair.admin.base.databases import admin_url, url_name
-from tenantfair.admin.base.markup import id_label, link
+from tenantfair.admin.base.markup import id_label, link, with_detail
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Partition, Run
 from tenantfair.monitoring import Count
+from tenantfair.monitoring.retries import Apart
 from tenantfair.tenants import TENANTLESS_SCOPE, validate_tenant
 
 # A tenant's object id is its scope key, except for two keys that no URL can carry: the tenantless scope's is
@@ -117,6 +118,19 @@ class Links:
     def runs(self, **filters: Any) -> str:
         """Return the URL of the runs that match. `filters` are the arguments of `runs_query()`."""
         return self.page(Run, query=runs_query(**filters))
+
+    def due(self, backlog: Count, apart: Apart, tenant: str) -> SafeString:
+        """Return a tenant's due runs, and below them its runs that retry now or that a paused task holds."""
+
+        def to(state: str, count: Count, text: str = "%s") -> SafeString:
+            return link(text % number(count), self.runs(tenant=tenant, state=state) if count else "")
+
+        cell = to("due", less(backlog, apart.retrying))
+        if apart.retrying:
+            cell = with_detail(cell, to("retrying", Count(apart.retrying, backlog.kind), _("%s retrying")))
+        if held := apart.held_by_paused_tasks:
+            cell = with_detail(cell, to("scheduled", held, _("%s held by a paused task")))
+        return cell
 
     def behind_keys(self, count: Count, **filters: Any) -> SafeString:
         """Return the number of runs that wait for a serial key, linked to the waiting runs that match."""

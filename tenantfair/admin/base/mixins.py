@@ -1,4 +1,4 @@
-"""The base classes of all pages: bounded lists, 404 for hidden rows, actions and compare-and-set forms."""
+"""The base classes of all pages: bounded lists, missing and hidden rows, actions and guarded forms."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from django import forms
 from django.contrib import admin, messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.models import ADDITION, CHANGE, LogEntry
+from django.contrib.admin.utils import unquote
 from django.contrib.admin.views.main import PAGE_VAR
 from django.contrib.admin.widgets import url_params_from_lookup_dict
 from django.contrib.auth import get_permission_codename
@@ -18,12 +19,19 @@ from django.contrib.contenttypes.models import ContentType
 from django.core.exceptions import PermissionDenied
 from django.db import connections, transaction
 from django.db.models import Model, QuerySet
-from django.http import Http404, HttpRequest, HttpResponse, HttpResponseForbidden, QueryDict
+from django.http import (
+    Http404,
+    HttpRequest,
+    HttpResponse,
+    HttpResponseForbidden,
+    HttpResponseRedirect,
+    QueryDict,
+)
 from django.template.response import TemplateResponse
 from django.urls import URLPattern, path
 from django.utils.text import get_text_list
 from django.utils.translation import gettext as _
-from django.utils.translation import gettext_lazy
+from django.utils.translation import gettext_lazy, ngettext
 from django.views.decorators.cache import never_cache
 from django.views.decorators.http import require_http_methods
 
@@ -37,7 +45,6 @@ from tenantfair.admin.base.databases import (
     ModelAdmin,
     View,
     current_alias,
-    has_many_databases,
     qualified_id,
     url_name,
 )
@@ -47,7 +54,7 @@ from tenantfair.admin.base.tenancy import TenancyMixin, has_tenants, page_contex
 from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, InvalidTenant, RunBusy, RunNotFound, StaleVersion
-from tenantfair.models import Batch, Partition, PeriodicTask, Run
+from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Policy, Run
 from tenantfair.monitoring import pacing
 from tenantfair.policy.similar import similar_tenants
 from tenantfair.runs import Explanation
@@ -57,6 +64,10 @@ M = TypeVar("M", bound=Model)
 
 # A confirmation page posts up to two fields for each chosen row, and Django accepts 1,000 fields by default.
 MAX_CHOSEN: Final = 400
+
+
+class Gone(Http404):
+    """A row is missing, or hidden from this user. The page's list says so, in the same words for both."""
 
 
 def _has_tables() -> bool:
@@ -119,6 +130,18 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
         """The URL patterns, each of which refuses a user to whom the page is not open."""
         return [self._guarded(url) if isinstance(url, URLPattern) else url for url in super().urls]
 
+    def _on_its_database(self, pattern: URLPattern) -> URLPattern:
+        @wraps(pattern.callback)
+        def view(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
+            try:
+                return pattern.callback(request, *args, **kwargs)
+            except Gone:
+                text = _("That %s does not exist, or no longer does.") % self.opts.verbose_name
+                self.message_user(request, text, messages.WARNING)
+                return HttpResponseRedirect(self.list_url(request))
+
+        return super()._on_its_database(URLPattern(pattern.pattern, view, pattern.default_args, pattern.name))
+
     def _guarded(self, pattern: URLPattern) -> URLPattern:
         @wraps(pattern.callback)
         def view(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
@@ -153,7 +176,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
 
     def changeform_view(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
         # Django opens its own transaction on the router's database, which may not be the current one.
-        is_write = request.method == "POST" and has_many_databases()
+        is_write = request.method == "POST" and _has_tables()
         with acting_user(request), transaction.atomic(current_alias()) if is_write else nullcontext():
             return super().changeform_view(request, *args, **kwargs)
 
@@ -162,6 +185,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
     ) -> HttpResponse:
         obj = None if context.get("object_id") is None else context["adminform"].form.instance
         access = Access(self.admin_site, request)
+        context["is_limited"] = access.is_limited
         context["pause_notes"] = pause_notes(access, getattr(obj, "scope_key", None))
         if isinstance(obj, Run | Batch | Partition):
             context["explanation"] = why = _explanation(access, obj)
@@ -202,7 +226,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
         return any((lookup, value) in url_params_from_lookup_dict(limit).items() for limit in declared)
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> M:
-        """Return the row; 404 if it is missing or `get_queryset` hides it, 403 without view permission."""
+        """Return the row; `Gone` if it is missing or `get_queryset` hides it. Needs view permission."""
         if not self.has_view_or_change_permission(request):
             raise PermissionDenied
         if not self.is_keyed_by_tenant:
@@ -210,13 +234,13 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
         key = object_id if from_field else self.key_of(object_id)
         obj = None if key is None else super().get_object(request, key, from_field or None)
         if obj is None:
-            raise Http404
+            raise Http404 if key is None else Gone
         return obj
 
     def response_action(
         self, request: HttpRequest, queryset: QuerySet[M], *where: Any, **location: Any
     ) -> HttpResponse | None:
-        """Run an action on the chosen rows. Raise `Http404` if one of them is missing, hidden or malformed.
+        """Run an action on the chosen rows, and say how many are missing or hidden.
 
         A row that was ticked counts as chosen even if it no longer matches the list's filter.
         """
@@ -229,8 +253,15 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
             text = _("At most %(number)d can be chosen at once. Nothing was changed.")
             self.message_user(request, text % {"number": MAX_CHOSEN}, messages.ERROR)
             return None
-        if None in keys or ticked.count() != len(keys):
+        if None in keys:
             raise Http404
+        if gone := len(keys) - ticked.count():
+            text = ngettext(
+                "%d of the chosen rows no longer exists.", "%d of the chosen rows no longer exist.", gone
+            )
+            self.message_user(request, text % gone, messages.WARNING)
+            if gone == len(keys) and not across:
+                return None
         request.POST = post = request.POST.copy()  # type: ignore[assignment]  # the property is settable
         post.setlist(ACTION_CHECKBOX_NAME, given)
         return super().response_action(request, chosen, *where, **location)
@@ -261,6 +292,16 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
         filters = QueryDict(preserved, mutable=True)
         filters.pop(PAGE_VAR, None)
         return self.url("changelist", query=filters.urlencode())
+
+    def history_view(self, request: HttpRequest, object_id: str, *args: Any, **kwargs: Any) -> HttpResponse:
+        """Show Django's log of a row. Limited staff get the history instead, which hides other tenants."""
+        access = Access(self.admin_site, request)
+        if self.model not in (Partition, Policy) or not access.is_limited:
+            return super().history_view(request, object_id, *args, **kwargs)
+        self.get_object(request, unquote(object_id))
+        if not (url := Links(access).page(AuditEntry)):
+            raise PermissionDenied
+        return HttpResponseRedirect(url)
 
     def link_to(self, request: HttpRequest, model: type[Model], name: str, *args: str) -> str:
         """Return the URL of another model's page; empty if the site lacks it or the user may not view it."""

@@ -5,22 +5,37 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Final
 
+from django import forms
 from django.utils.text import Truncator
 from django.utils.timezone import now
 from django.utils.translation import gettext as _
-from django.utils.translation import ngettext
+from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import audit, policy
 from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.markup import duration, exact_time
 from tenantfair.admin.base.tenancy import has_tenants
+from tenantfair.admin.base.theme import text_input
 from tenantfair.core.display import printable, quoted
 from tenantfair.models import AuditEntry, Partition, Run
 from tenantfair.monitoring import origins
 from tenantfair.monitoring.origins import Origin
 
 LONGEST_REASON: Final = 200
+
+
+def reason_field() -> forms.CharField:
+    """Return the optional field for why a pause begins."""
+    label = gettext_lazy("Reason for a pause")
+    return forms.CharField(label=label, required=False, max_length=LONGEST_REASON, widget=text_input())
+
+
+def pause_text(is_paused: bool, until: datetime | None = None) -> str:
+    """Return the state of a pause in words."""
+    if is_paused and until:
+        return _("paused until %s") % exact_time(until)
+    return _("paused") if is_paused else _("not paused")
 
 
 def record_reason(scope_key: str | None, reason: str) -> None:

@@ -397,7 +397,7 @@ def _limit_of(problem: Problem, links: Links) -> Explanation | None:
         queue=why.queue,
         limited_by=why.limited_by,
         running=None if is_shared else why.running,
-        cap=why.cap,
+        cap=None if is_shared and links.access.is_limited else why.cap,
     )
 
 

@@ -9,7 +9,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair import databases, policy
-from tenantfair.admin.base.counts import bounded_count, number, total
+from tenantfair.admin.base.counts import bounded_count, less, number, total
 from tenantfair.admin.base.databases import current_alias, on_others, with_database
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import Tile, duration, link
@@ -49,6 +49,8 @@ def alerts_and_tiles(figures: Figures, links: Links) -> Parts:
     may_drain = not any(
         alert.kind in {"runs_snoozing", "retry_loop", "no_worker", "stalled"} for alert in alerts
     )
+    # A backlog shrinks quickly during a rate's burst, and then at that rate or, in a pause, not at all.
+    may_drain &= not any(wait.cause in {"rate_limited", "paused"} for wait in figures.waits())
     return {"alerts": alerts, "tiles": _domain_tiles(figures, links, may_drain=may_drain)}
 
 
@@ -115,6 +117,10 @@ def _unfinished(
     figures: Figures, links: Links, tenants: Count, counts: Iterable[Count], *, may_drain: bool = False
 ) -> list[Tile]:
     running, expired, due, scheduled = counts
+    due, scheduled = (
+        less(due, figures.retries.apart["queued"]),
+        less(scheduled, figures.retries.apart["scheduled"]),
+    )
     # The lists show a run as running until it is taken over, also after its lease has expired.
     overdue = [link(_("%s expired") % number(expired), links.page(Lease))] if expired else []
     longest = max((wait.wait for wait in figures.waits() if wait.cause != "behind_key"), default=None)
@@ -144,9 +150,7 @@ def _unfinished(
 
 def _retrying(figures: Figures, links: Links) -> Tile:
     count = figures.retrying
-    detail = [_("among the due and scheduled")] if count else []
-    if not count and count.kind == "at_least":
-        detail = [_("among the runs that are due first")]
+    detail = [_("among the runs that are due first")] if not count and count.kind == "at_least" else []
     return Tile(_("retrying"), number(count or 0), links.runs(state="retrying"), detail, is_bad=bool(count))
 
 

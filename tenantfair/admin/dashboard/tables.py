@@ -29,6 +29,7 @@ from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, fa
 from tenantfair.monitoring.figures import LIVE_ROWS
 from tenantfair.monitoring.findings.failures import last_error
 from tenantfair.monitoring.queue_waits import targets
+from tenantfair.monitoring.retries import NONE_APART, Apart, read_apart
 from tenantfair.runs.reading.searching import ERROR_CLASS, SHORT_ID_DIGITS
 
 MAX_ROWS: Final = 8
@@ -55,12 +56,13 @@ def waits(figures: Figures, links: Links) -> Table:
         by_cause[wait.cause].append((wait, tenant))
     queues = listed_queues() | {wait.queue for wait in figures.waits() if wait.queue}
     shown = [*late.values(), *(pair for pairs in by_cause.values() for pair in pairs[:MAX_ROWS_PER_CAUSE])]
+    apart = read_apart([tenant.scope_key for _wait, tenant in shown], using=links.access.using)
     rows = [
         {
             "tenant": links.tenant(tenant.scope_key),
             "cause": _cause(wait),
             "wait": _age(wait, is_late=tenant.scope_key in late, names_queue=len(queues) > 1),
-            "backlog": _held_back(tenant, links),
+            "backlog": _held_back(tenant, apart.get(tenant.scope_key, NONE_APART), links),
         }
         for wait, tenant in shown
     ]
@@ -97,11 +99,11 @@ def _cause(wait: Wait) -> SafeString:
     return with_detail(cause, _("its next run is starting")) if is_below_cap else cause
 
 
-def _held_back(tenant: TenantLoad, links: Links) -> SafeString:
+def _held_back(tenant: TenantLoad, apart: Apart, links: Links) -> SafeString:
     """Return a tenant's due runs. Without any, it waits to restart a run whose lease has expired."""
     if not tenant.backlog and (expired := tenant.counts["expired"]):
         return link(_("%s expired") % number(expired), links.runs(state="running", tenant=tenant.scope_key))
-    due = link(number(tenant.backlog), links.runs(state="due", tenant=tenant.scope_key))
+    due = links.due(tenant.backlog, apart, tenant.scope_key)
     behind = tenant.behind_keys
     return with_detail(due, links.behind_keys(behind, tenant=tenant.scope_key)) if behind else due
 

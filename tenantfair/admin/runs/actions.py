@@ -23,9 +23,9 @@ from django.utils.functional import Promise
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
 
-from tenantfair import databases, frameworks, runs
+from tenantfair import databases, frameworks, policy, runs
 from tenantfair.admin.base import names
-from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.access import Access, record
 from tenantfair.admin.base.databases import DATABASE_VAR, current_alias, has_many_databases
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import shown_tenant
@@ -34,6 +34,7 @@ from tenantfair.admin.base.mixins import BoundedAdminMixin, M, ReadOnlyAdminMixi
 from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.admin.runs.filters import (
     BATCH,
+    DUE,
     PARAMETERS,
     RETRYING,
     SCOPE,
@@ -120,6 +121,10 @@ class RunAction:
         """The name of the view that acts on all runs that match."""
         return f"{self.transition.name}_matching"
 
+    def held_tasks(self) -> tuple[str, ...]:
+        """Return the tasks whose runs it leaves alone, because their pause would undo it."""
+        return policy.get_default(using=current_alias()).paused_tasks if self is RUN_NOW else ()
+
     def ask(self, number: int) -> str:
         """Return the sentence that says how many runs will change."""
         return _with_number(self.question, number)
@@ -140,7 +145,7 @@ CANCEL: Final = RunAction(
     question=ngettext_lazy("%d run will be cancelled.", "%d runs will be cancelled."),
     explanation=gettext_lazy(
         "A cancelled run cannot be brought back. If it is running, its task is asked to stop and its result"
-        " is dropped. A task that goes on is ended after a few seconds, or after CANCEL_GRACE if that is set."
+        " is dropped. A task that goes on is ended after CANCEL_GRACE."
     ),
     done=ngettext_lazy("%d run was cancelled.", "%d runs were cancelled."),
     log="Cancelled.",
@@ -167,7 +172,10 @@ RUN_NOW: Final = RunAction(
     tool=gettext_lazy("Run now"),
     bulk_title=gettext_lazy("Run all matching now"),
     question=ngettext_lazy("%d run will be due now.", "%d runs will be due now."),
-    explanation=gettext_lazy("A run keeps its count of attempts, and its tenant's limits still hold."),
+    explanation=gettext_lazy(
+        "A run keeps its count of attempts, and its tenant's limits still hold. A run of a paused task is"
+        " left alone."
+    ),
     done=ngettext_lazy("%d run is due now.", "%d runs are due now."),
     log="Made due.",
 )
@@ -212,7 +220,9 @@ def act_on_chosen(
 def _confirm_chosen(
     page: BoundedAdminMixin[Run], request: HttpRequest, chosen: list[Run], action: RunAction
 ) -> HttpResponse:
-    possible = sum(listed_state(run) in action.states for run in chosen)
+    held = action.held_tasks()
+    fitting = {run.pk for run in chosen if listed_state(run) in action.states and run.task_path not in held}
+    possible = len(fitting)
     return page.confirmation(
         request,
         action=action.name,
@@ -231,7 +241,7 @@ def _confirm_chosen(
                     shown_tenant(run.scope_key),
                     code(frameworks.task_name(run.task_path)),
                 ],
-                "left_alone": listed_state(run) not in action.states,
+                "left_alone": run.pk not in fitting,
             }
             for run in chosen
         ],
@@ -241,7 +251,8 @@ def _confirm_chosen(
 def _change_chosen(
     page: BoundedAdminMixin[Run], request: HttpRequest, chosen: list[Run], action: RunAction
 ) -> Counter[str]:
-    counted: Counter[str] = Counter()
+    counted, changed = Counter[str](), Counter[tuple[str, str, str]]()
+    held = action.held_tasks()
     if action is CANCEL:
         by_id = {run.pk: run for run in chosen}
         behind = serial_keys.last_first(Run.objects.using(current_alias()).filter(pk__in=by_id), by_id)
@@ -249,6 +260,9 @@ def _change_chosen(
     for run in chosen:
         if listed_state(run) not in action.states:
             counted["unfit"] += 1
+            continue
+        if run.task_path in held:
+            counted["held"] += 1
             continue
         try:
             action.operation(run.run_id, using=current_alias())
@@ -260,7 +274,11 @@ def _change_chosen(
             counted["unfit"] += 1
         else:
             counted["done"] += 1
+            changed[run.scope_key, run.task_path, run.queue_name] += 1
             page.log_change(request, run, action.log)
+    for (scope_key, task, queue), number in changed.items():
+        names = {"task": task, "queue": queue}
+        record(f"{action.transition.name}_many", scope_key, before=names, after={"changed": number})
     return counted
 
 
@@ -273,6 +291,7 @@ def report(
     busy: int = 0,
     taken: int = 0,
     unfit: int = 0,
+    held: int = 0,
 ) -> None:
     """Tell the user how many runs were changed, and why others were not."""
     if done:
@@ -291,6 +310,13 @@ def report(
             taken,
         )
         page.message_user(request, text % taken, messages.WARNING)
+    if held:
+        text = ngettext(
+            "%d run was left alone: its task is paused.",
+            "%d runs were left alone: their task is paused.",
+            held,
+        )
+        page.message_user(request, text % held, messages.WARNING)
     if unfit:
         text = ngettext(
             "%d run was left alone: its state does not allow it.",
@@ -388,7 +414,7 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
         return _refuse(page, request, _("You can see no run of this tenant. Nothing was changed."))
 
     filters = filters.searching(visible, in_payload=page.has_payload_permission(request))
-    matching = _confirmed_runs(visible, filters, progress.asked_at)
+    matching = _confirmed_runs(visible, filters, progress.asked_at).exclude(task_path__in=action.held_tasks())
     allowed = not_spared(action.transition, names_task=bool(filters.task))
     matching, spared = matching.filter(allowed), matching.exclude(allowed)
     list_url = page.url("changelist", query=_query(request))
@@ -412,6 +438,8 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
     notes = [action.explanation, _("Runs that are enqueued or fail from now on are left alone.")]
     if allowed and states.ids_in_states(spared.using(current_alias()), action.transition.states):
         notes.append(_("The runs of on_end tasks are left alone, unless you filter by their task."))
+    if action.held_tasks():
+        notes.append(_("The runs of paused tasks are left alone."))
     if batch_ids:
         notes.append(_("Their batches are cancelled too, so nothing follows them."))
     if remaining.key_taken:
@@ -465,7 +493,7 @@ def _whole_batches(matching: QuerySet[Run], filters: RunFilters) -> list[UUID]:
 def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:
     states = [state for state in filters.states if state in action.states]
     values: dict[str, Any] = {
-        "state": filters.state and ([RETRYING] if filters.state == RETRYING else states),
+        "state": filters.state and ([filters.state] if filters.state in (DUE, RETRYING) else states),
         "task": filters.task,
         "queue": filters.queue,
         "error": filters.error,

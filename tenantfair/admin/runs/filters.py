@@ -37,7 +37,7 @@ from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.core.display import printable
 from tenantfair.models import Partition, Run
 from tenantfair.runs.reading.searching import ERROR_CLASS, has_words, is_short, is_task
-from tenantfair.runs.states import IS_CLAIMED, SLICES, is_named, states_named
+from tenantfair.runs.states import IS_CLAIMED, IS_TIMED_WAIT, SLICES, is_in, is_named, states_named
 
 STATE: Final = "state"
 SCOPE: Final = "scope"
@@ -186,7 +186,7 @@ class RunFilters:
 def _is_shown_as(state: str) -> Q:
     """Return the condition of a state. A wait with a timeout is scheduled, but its badge says "waiting"."""
     if state == "waiting":
-        return is_named(state) | (is_named("scheduled") & Q(wait_until=F("wake_at")))
+        return is_named(state) | (is_in(["scheduled"]) & IS_TIMED_WAIT)
     return is_named(state)
 
 

@@ -53,7 +53,6 @@ _NEXT_FIRST: Final = gettext_lazy("In the order they become due.")
 _BY_TENANT: Final = gettext_lazy("By tenant, the oldest first.")
 _ORDER_NOTES: Final = {
     "queued": _NEXT_FIRST,
-    "scheduled": _NEXT_FIRST,
     "ready": _BY_TENANT,
     "poisoned": _BY_TENANT,
 }
@@ -150,7 +149,7 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     if state == "waiting":
         timed = _source(queryset, "scheduled", filters)
         return _scan(queryset, [rows, timed], filters, F("scope_key").asc(), _BY_TENANT)
-    if state != "completed" and conditions.keys() <= {STATE, SCOPE}:
+    if state not in {"completed", "scheduled"} and conditions.keys() <= {STATE, SCOPE}:
         columns = tuple(str(column) for column in rows.query.order_by)
         by_id = "id" if columns[-1] == "-id" else ""
         return Selection(rows=rows, order=columns, note=_ORDER_NOTES.get(state, ""), continues_by=by_id)

@@ -14,6 +14,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import frameworks, runs
+from tenantfair.admin.base.access import record
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.links import shown_tenant
 from tenantfair.admin.base.markup import code
@@ -78,6 +79,7 @@ def signal_view(page: BoundedAdminMixin[Run], request: HttpRequest, object_id: s
             return back(not_waiting, messages.WARNING)
         else:
             page.log_change(request, run, "Signalled.")
+            record("signal", run.scope_key, before={"task": run.task_path, "queue": run.queue_name})
             return back(_("The signal was sent, and the run is due."), messages.SUCCESS)
     context = {
         "title": _("Send a signal"),

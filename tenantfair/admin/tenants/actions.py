@@ -1,69 +1,35 @@
-"""The actions on tenants: pausing and resuming, resetting overrides, and removal."""
+"""The page that removes a tenant."""
 
 from __future__ import annotations
 
-from collections import Counter
-from functools import partial
+from collections.abc import Mapping
 from typing import Final
 
 from django.contrib import messages
-from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.utils import unquote
-from django.core.exceptions import PermissionDenied, ValidationError
-from django.db.models import Q, QuerySet
-from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.core.exceptions import PermissionDenied
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _
-from django.utils.translation import ngettext, ngettext_lazy
+from django.utils.translation import ngettext
 
-from tenantfair import policy
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access, actor_of, unless_denied
 from tenantfair.admin.base.customers import is_customer
 from tenantfair.admin.base.databases import current_alias
-from tenantfair.admin.base.forms import PauseLengthField, require_option_support
-from tenantfair.admin.base.links import quoted_id, shown_tenant, to_object_id
+from tenantfair.admin.base.links import quoted_id
 from tenantfair.admin.base.markup import code, scope_label
-from tenantfair.admin.base.mixins import BoundedAdminMixin, is_confirmed
-from tenantfair.admin.base.pauses import record_reason
-from tenantfair.admin.tenants.forms import change_text, override_text, to_tenant
-from tenantfair.admin.tenants.listing import attach_inspections, inspection_of
-from tenantfair.exceptions import InvalidOption, NotInitialized, StaleVersion, TenantMoved
+from tenantfair.admin.base.mixins import BoundedAdminMixin, Gone
+from tenantfair.conf import get_settings
+from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition
 from tenantfair.monitoring import origins
 from tenantfair.policy.options import CAP, CONFIGURABLE, CONFIGURED
 from tenantfair.runs.actions.removal import RemovalResult, removal_step, remove_tenant
 from tenantfair.tenants import TENANTLESS
 
-_VERSION_FIELD: Final = "expected_version"
 _REMOVE_PERMISSION: Final = "tenantfair.remove_tenant"
 # How many runs one request of a removal cancels, and how many it deletes, at most.
 RUNS_PER_REQUEST: Final = 25_000
-
-_RESET_MESSAGES: Final = {
-    "reset": (messages.SUCCESS, ngettext_lazy("%d override was reset.", "%d overrides were reset.")),
-    "inherits": (messages.INFO, ngettext_lazy("%d tenant has no override.", "%d tenants have no override.")),
-    "stale": (
-        messages.WARNING,
-        ngettext_lazy(
-            "%d override was changed meanwhile and left alone.",
-            "%d overrides were changed meanwhile and left alone.",
-        ),
-    ),
-    "moved": (
-        messages.WARNING,
-        ngettext_lazy(
-            "%d tenant has moved to another database and was left alone.",
-            "%d tenants have moved to another database and were left alone.",
-        ),
-    ),
-    "not_initialized": (
-        messages.ERROR,
-        ngettext_lazy(
-            "%d override was left alone: the policy is not initialised.",
-            "%d overrides were left alone: the policy is not initialised.",
-        ),
-    ),
-}
 
 TenantAdmin = BoundedAdminMixin[Partition]
 
@@ -71,152 +37,6 @@ TenantAdmin = BoundedAdminMixin[Partition]
 def tenant_url(page: TenantAdmin, scope_key: str) -> str:
     """Return the URL of a tenant's page."""
     return page.url("change", quoted_id(scope_key))
-
-
-# Pausing and resuming
-
-
-def set_paused(
-    page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
-) -> HttpResponse | None:
-    """Pause or resume the chosen tenants. The button on a tenant's page leads back to that page."""
-    _write_pauses(page, request, queryset, paused=paused)
-    if "_continue" in request.POST and (tenant := queryset.first()):
-        return HttpResponseRedirect(tenant_url(page, tenant.scope_key))
-    return None
-
-
-def _write_pauses(
-    page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition], *, paused: bool
-) -> None:
-    """Change each tenant that is not in that state yet, and report how many were changed."""
-    try:
-        require_option_support(current_alias())
-        until = PauseLengthField().clean(request.POST.get("length")) if paused else None
-    except ValidationError as error:
-        page.message_user(request, error.messages[0], messages.ERROR)
-        return
-    # While a move holds a tenant, `paused` is always set, and its pause may be that of the source.
-    unchanged = Q(paused=paused, paused_until=None, moved_to=None, moving_from=None)
-    write = partial(policy.pause, until=until) if paused else policy.resume
-    changed = moved = 0
-    for partition in (queryset if until else queryset.exclude(unchanged)).order_by("scope_key"):
-        try:
-            written = write(to_tenant(partition.scope_key), using=current_alias())
-        except TenantMoved:
-            moved += 1
-            continue
-        changed += 1
-        if paused:
-            record_reason(partition.scope_key, request.POST.get("reason", ""))
-        before = not paused if partition.is_held else partition.paused
-        after = f"until {written.paused_until}" if until else paused
-        page.log_change(request, partition, f"Paused: {before} -> {after} (version {written.version})")
-    if moved:
-        page.message_user(
-            request, _("Tenants that have moved to another database were left alone."), messages.WARNING
-        )
-    if paused:
-        text = ngettext("%d tenant was paused.", "%d tenants were paused.", changed)
-    else:
-        text = ngettext("%d tenant was resumed.", "%d tenants were resumed.", changed)
-    page.message_user(request, text % changed, messages.SUCCESS if changed else messages.INFO)
-
-
-# Resetting overrides
-
-
-def reset_after_confirmation(
-    page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition]
-) -> HttpResponse | None:
-    """Ask for confirmation, then reset the chosen overrides that have not changed since."""
-    if not is_confirmed(request):
-        return _confirm_reset(page, request, queryset)
-    _report_resets(page, request, _reset(page, request, queryset))
-    return None
-
-
-def _confirm_reset(page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse:
-    """Return the confirmation page, which carries each scope's current version."""
-    partitions = list(queryset)
-    attach_inspections(partitions)
-    overridden = [partition for partition in partitions if partition.max_active is not None]
-    return page.confirmation(
-        request,
-        action="reset_overrides",
-        title=_("Reset overrides"),
-        question=ngettext(
-            "%(number)d override will be reset to the default cap.",
-            "%(number)d overrides will be reset to the default cap.",
-            len(overridden),
-        )
-        % {"number": len(overridden)},
-        explanation=_(
-            "No run is stopped. If a tenant uses more slots than the default cap allows, none of its other"
-            " runs starts until it is below that cap."
-        ),
-        possible=len(overridden),
-        columns=[_("tenant"), _("override"), _("slots in use")],
-        rows=[
-            {
-                "object_id": to_object_id(partition.scope_key),
-                "hidden": [(_VERSION_FIELD, partition.partition_version)],
-                "cells": [
-                    shown_tenant(partition.scope_key),
-                    override_text(partition.max_active),
-                    inspection_of(partition).admitted_ready + inspection_of(partition).admitted_claimed,
-                ],
-                "left_alone": partition.max_active is None,
-            }
-            for partition in partitions
-        ],
-    )
-
-
-def _reset(page: TenantAdmin, request: HttpRequest, queryset: QuerySet[Partition]) -> Counter[str]:
-    """Reset each override separately, so that one failure does not affect the others. Count the outcomes."""
-    versions = _confirmed_versions(request)
-    outcomes: Counter[str] = Counter()
-    for partition in queryset:
-        before, expected = partition.max_active, versions.get(partition.scope_key)
-        if before is None or expected is None:
-            outcomes["inherits" if before is None else "stale"] += 1
-            continue
-        try:
-            written = policy.reset_override(
-                to_tenant(partition.scope_key), expected_version=expected, using=current_alias()
-            )
-        except StaleVersion:
-            outcomes["stale"] += 1
-        except TenantMoved:
-            outcomes["moved"] += 1
-        except NotInitialized:
-            outcomes["not_initialized"] += 1
-        else:
-            outcomes["reset"] += 1
-            partition.max_active, partition.partition_version = written.cap, written.version
-            page.log_change(request, partition, change_text(before, partition))
-    return outcomes
-
-
-def _confirmed_versions(request: HttpRequest) -> dict[str, int]:
-    """Return each scope's version from the confirmation page; both fields have the same order."""
-    versions = request.POST.getlist(_VERSION_FIELD)
-    scope_keys = request.POST.getlist(ACTION_CHECKBOX_NAME)
-    return {
-        scope_key: int(version)
-        for scope_key, version in zip(scope_keys, versions, strict=False)
-        if version.isascii() and version.isdecimal() and len(version) <= 18
-    }
-
-
-def _report_resets(page: TenantAdmin, request: HttpRequest, outcomes: Counter[str]) -> None:
-    for outcome, (level, text) in _RESET_MESSAGES.items():
-        if outcomes[outcome]:
-            page.message_user(request, text % outcomes[outcome], level)
-
-
-# Removal
 
 
 def _may_remove(page: TenantAdmin, request: HttpRequest, scope_key: str) -> bool:
@@ -254,7 +74,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         raise PermissionDenied
     scope_key = page.get_object(request, unquote(object_id)).scope_key
     if not Access(page.admin_site, request).unhidden_tenants.filter(pk=scope_key).exists():
-        raise Http404
+        raise Gone
     if not _may_remove(page, request, scope_key):
         raise PermissionDenied
     tenant, name, using = scope_key or TENANTLESS, scope_label(scope_key), current_alias()
@@ -299,12 +119,24 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         "notes": [
             _("This cannot be undone. The history is kept, and a new run creates the tenant again."),
             _("The tenant is paused first. It stays paused if you stop before it is removed."),
+            *(
+                [_("An entry of the setting PERIODIC can create it again at its next tick.")]
+                if _may_tick(scope_key)
+                else []
+            ),
         ],
         "button": _("Continue") if has_begun else _("Remove tenant"),
         "has_begun": has_begun,
         "back_url": back_url,
     }
     return page.render_page(request, "question.html", context)
+
+
+def _may_tick(scope_key: str) -> bool:
+    """Return whether an entry of PERIODIC names the tenant, or has a function that may."""
+    entries = [entry for entry in get_settings().periodic.values() if isinstance(entry, Mapping)]
+    named = {"" if entry.get("tenant") is TENANTLESS else str(entry.get("tenant")) for entry in entries}
+    return scope_key in named or any("tenants" in entry for entry in entries)
 
 
 def _why_not_yet(step: RemovalResult) -> str:

@@ -26,6 +26,7 @@ from tenantfair.admin.base.markup import (
     scope_label,
     with_detail,
 )
+from tenantfair.admin.base.versions import row_version
 from tenantfair.admin.tenants.listing import (
     backlog_of,
     inspection_of,
@@ -35,6 +36,7 @@ from tenantfair.admin.tenants.listing import (
 from tenantfair.core.reasons import WORDING
 from tenantfair.models import Partition
 from tenantfair.monitoring import Count
+from tenantfair.monitoring.retries import NONE_APART
 
 TECHNICAL: Final = (
     "queued",
@@ -53,10 +55,11 @@ class TenantColumnsMixin:
 
     @admin.display(description=gettext_lazy("select"))
     def action_checkbox(self, obj: Partition) -> SafeString:
-        """Return a checkbox whose value is the object id. A browser would send an empty key as `on`."""
+        """Return the version, and a checkbox with the object id. A browser sends an empty key as `on`."""
         label = _("Select this object for an action - %(tenant)s") % {"tenant": scope_label(obj.scope_key)}
         box = CheckboxInput({"class": "action-select", "aria-label": label}, lambda _value: False)
-        return box.render(ACTION_CHECKBOX_NAME, to_object_id(obj.scope_key))
+        object_id = to_object_id(obj.scope_key)
+        return box.render(ACTION_CHECKBOX_NAME, object_id) + row_version(object_id, obj.partition_version)
 
     @admin.display(description=gettext_lazy("tenant"))
     def scope(self, obj: Partition) -> SafeString:
@@ -100,7 +103,10 @@ class TenantColumnsMixin:
 
     @admin.display(description=gettext_lazy("due"), ordering="pk")
     def backlog(self, obj: Partition) -> SafeString:
-        due, load = _linked(obj, backlog_of(inspection_of(obj)), "due"), load_of(obj)
+        backlog, load = backlog_of(inspection_of(obj)), load_of(obj)
+        if "links" not in vars(obj):
+            return link(number(backlog), "")
+        due: SafeString = vars(obj)["links"].due(backlog, vars(obj)["apart"], obj.scope_key)
         if load and load.behind_keys:
             return with_detail(due, vars(obj)["links"].behind_keys(load.behind_keys, tenant=obj.scope_key))
         return due
@@ -119,6 +125,8 @@ class TenantColumnsMixin:
             return with_detail(
                 cause_badge(cause), _("%s about to restart") % number(inspection.admitted_ready)
             )
+        if not cause and vars(obj).get("apart", NONE_APART).held_by_paused_tasks:
+            return with_detail(cause_badge("paused"), _("a task"))
         return cause_badge(cause) if cause else "-"
 
     @admin.display(description=gettext_lazy("due, without a slot"))

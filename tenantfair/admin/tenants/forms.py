@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from copy import copy
+from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from django import forms
 from django.core.exceptions import PermissionDenied, ValidationError
 from django.db.models import QuerySet
 from django.utils.html import format_html
+from django.utils.timezone import now
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
@@ -22,13 +25,13 @@ from tenantfair.admin.base.forms import (
     TenantField,
     WholeNumberField,
     cap_field,
-    conflict,
     require_option_support,
     switch_field,
     values_text,
-    version_field,
 )
 from tenantfair.admin.base.markup import scope_label
+from tenantfair.admin.base.pauses import pause_text, reason_field, record_reason
+from tenantfair.admin.base.versions import require_unchanged, version_field
 from tenantfair.models import Partition
 from tenantfair.policy.domain import has_default_cap
 from tenantfair.policy.options import SCHEDULING, Option, options_of
@@ -38,6 +41,8 @@ if TYPE_CHECKING:
     _PartitionForm = forms.ModelForm[Partition]
 else:
     _PartitionForm = forms.ModelForm
+
+_DOUBLE_CLICK: Final = timedelta(seconds=5)
 
 
 def to_tenant(scope_key: str) -> str | None:
@@ -54,6 +59,32 @@ def change_text(before: int | None, partition: Partition) -> str:
     """Return a change of an override for the log."""
     now = partition.max_active or "default"
     return f"Cap override: {before or 'default'} -> {now} (version {partition.partition_version})"
+
+
+def has_own_pause(tenant: Partition) -> bool:
+    """Return whether an operator has paused a tenant. While a move holds it, `paused` is always set."""
+    return bool(tenant.own_pause if tenant.is_held else tenant.paused)
+
+
+def is_paused_as(tenant: Partition, length: timedelta | None) -> bool:
+    """Return whether a tenant has the pause that the same request would have begun a moment ago."""
+    if not has_own_pause(tenant) or (length is None) != (tenant.paused_until is None):
+        return False
+    return not (length and tenant.paused_until) or abs(now() + length - tenant.paused_until) < _DOUBLE_CLICK
+
+
+def outlasts(tenant: Partition, length: timedelta | None) -> bool:
+    """Return whether a tenant's pause ends later than one of `length` would."""
+    end = tenant.paused_until
+    return has_own_pause(tenant) and length is not None and (end is None or end > now() + length)
+
+
+def has_hidden_members(tenant: Partition, visible: QuerySet[Partition]) -> bool:
+    """Return whether a tenant's limits also hold for tenants that are not `visible`."""
+    if tenant.group_key != tenant.scope_key or not visible.query.has_filters():
+        return False
+    members = Partition.objects.using(visible.db).filter(group_key=tenant.scope_key)
+    return members.exclude(pk__in=visible.values("pk")).exists()
 
 
 def _option_field(option: Option) -> forms.Field:
@@ -92,6 +123,7 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         required=False,
     )
     pause_for = PauseLengthField()
+    reason = reason_field()
     expected_version = version_field()
 
     class Meta:
@@ -100,6 +132,9 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
+        if "_pause" in self.data or "_resume" in self.data:
+            self.data = copy(self.data)
+            self.data["paused"] = str("_pause" in self.data)  # type: ignore[index]  # a copy is mutable
         self.initial["expected_version"] = self.instance.partition_version
         self.initial["pause_for"] = None
         stored = options_of(self.instance)
@@ -147,27 +182,45 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         for option in SCHEDULING:
             if option.name in cleaned and cleaned[option.name] is None:
                 cleaned[option.name] = option.default
-        if cleaned.get("pause_for") and not cleaned.get("paused"):
-            self.add_error("pause_for", _("Tick “Paused” too, or leave this empty."))
-        _require_initialized()
+        for name in ("pause_for", "reason"):
+            if cleaned.get(name) and not cleaned.get("paused"):
+                self.add_error(name, _("Pause too, or leave this empty."))
+        require_initialized()
         _require_not_moved(self.instance)
         if self.changed_options:
             require_option_support(current_alias())
-        if cleaned.get("expected_version") != self.instance.partition_version and not self.errors:
-            raise conflict(
-                stored=self._describe(self.initial),
-                wanted=self._describe(cleaned),
-                version=self.instance.partition_version,
+        if not self.errors:
+            self._check_pause(cleaned)
+        if not self.errors:
+            stored, wanted = self._describe(self.initial), self._describe(cleaned)
+            require_unchanged(
+                cleaned["expected_version"], self.instance.partition_version, stored=stored, wanted=wanted
             )
+            cleaned["expected_version"] = self.instance.partition_version
         return cleaned
 
+    def _check_pause(self, cleaned: dict[str, Any]) -> None:
+        """Leave out a length that is in force already, and refuse a shorter one."""
+        row, length = self.instance, cleaned["pause_for"]
+        if not (length and has_own_pause(row)):
+            return
+        if is_paused_as(row, length):
+            cleaned["pause_for"] = None
+            self.changed_data.remove("pause_for")
+        elif cleaned["expected_version"] == row.partition_version and outlasts(row, length):
+            self.add_error("pause_for", _("The pause in force is longer. To shorten it, resume first."))
+
     def _describe(self, values: Mapping[str, Any]) -> str:
-        cap = override_text(values["max_active"])
-        if not self.changed_options:
+        """Return the cap and the changed options. An outdated page counts others' changes among its own."""
+        cap, names = override_text(values["max_active"]), self.changed_options
+        if not names:
             return cap
-        return ", ".join(
-            [f"{self.fields['max_active'].label}: {cap}", *values_text(self, self.changed_options, values)]
-        )
+        texts = values_text(self, [name for name in names if name not in ("paused", "pause_for")], values)
+        if {"paused", "pause_for"} & {*names}:
+            length = values["pause_for"]
+            until = self.instance.paused_until if values is self.initial else length and now() + length
+            texts.append(pause_text(values["paused"], until))
+        return ", ".join([f"{self.fields['max_active'].label}: {cap}", *texts])
 
     def save_options(self, version: int) -> int:
         """Write the changed options if `version` is the stored one, and return the new version."""
@@ -183,6 +236,8 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         if paused is not None or until:
             write = partial(policy.pause, until=until) if paused or until else policy.resume
             version = write(tenant, expected_version=version, using=current_alias()).version
+        if self.cleaned_data["paused"]:
+            record_reason(self.instance.scope_key, self.cleaned_data["reason"])
         return version
 
 
@@ -220,12 +275,22 @@ class NewOverrideForm(_PartitionForm):
             raise ValidationError(_("Either name a tenant or tick “No tenant”."), code="scope")
         scope_key = cleaned["tenant"] or TENANTLESS_SCOPE
         require_current_database(scope_key)
-        _require_initialized()
+        require_initialized()
         stored = Partition.objects.using(current_alias()).filter(scope_key=scope_key).first()
-        if stored is not None and not self.visible.filter(pk=scope_key).exists():
+        if stored and (
+            not self.visible.filter(pk=scope_key).exists() or has_hidden_members(stored, self.visible)
+        ):
             raise PermissionDenied
+        parts = [part.strip() for part in scope_key.split(",")]
+        if stored is None and len(parts) > 1 and self.visible.filter(pk__in=parts).exists():
+            raise ValidationError(
+                _("This names several tenants. Tick them in the list, and choose “Set a cap”."),
+                code="several",
+            )
         _require_not_moved(stored)
-        if stored is not None and stored.max_active is not None:
+        if stored is not None and stored.max_active == cleaned["max_active"]:
+            self.changed_data.remove("max_active")  # a second click
+        elif stored is not None and stored.max_active is not None:
             text = _("%(tenant)s already has an override of %(cap)d. Nothing was saved.")
             raise ValidationError(
                 format_html(
@@ -241,7 +306,7 @@ class NewOverrideForm(_PartitionForm):
         return cleaned
 
 
-def _require_initialized() -> None:
+def require_initialized() -> None:
     """Raise `ValidationError` if the domain has no default cap yet, and so accepts no override."""
     if not has_default_cap(current_alias()):
         raise ValidationError(

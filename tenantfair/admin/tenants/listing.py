@@ -24,6 +24,7 @@ from tenantfair.models import Partition
 from tenantfair.monitoring import Count, TenantLoad
 from tenantfair.monitoring.figures import LIVE_ROWS
 from tenantfair.monitoring.loads import Measure
+from tenantfair.monitoring.retries import NONE_APART, read_apart
 from tenantfair.policy import Inspection
 from tenantfair.policy.inspection import COUNT_LIMIT
 
@@ -53,8 +54,10 @@ def _attach_figures(partitions: Iterable[Partition], access: Access) -> None:
     with unless_denied(access.using):
         loads = {load.scope_key: load for load in monitoring.read(among=among, using=access.using).tenants}
     links = Links(access)
+    apart = read_apart([partition.scope_key for partition in partitions], using=access.using)
     for partition in partitions:
-        vars(partition).update(load=loads.get(partition.scope_key), links=links)
+        key = partition.scope_key
+        vars(partition).update(load=loads.get(key), apart=apart.get(key, NONE_APART), links=links)
 
 
 def load_of(partition: Partition) -> TenantLoad | None:

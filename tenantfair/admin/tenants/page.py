@@ -10,7 +10,7 @@ from django.contrib.admin.utils import unquote
 from django.contrib.admin.views.main import SEARCH_VAR
 from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
-from django.forms import HiddenInput, ModelForm
+from django.forms import HiddenInput, ModelForm, TextInput
 from django.http import HttpRequest, HttpResponse
 from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
@@ -26,21 +26,16 @@ from tenantfair.admin.base.markup import (
     lazy_label,
 )
 from tenantfair.admin.base.mixins import batched_path
-from tenantfair.admin.base.pauses import LONGEST_REASON
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.dashboard.page import render_dashboard
 from tenantfair.admin.history import tenant_history
-from tenantfair.admin.tenants.actions import (
-    removal_url,
-    removal_view,
-    reset_after_confirmation,
-    set_paused,
-    tenant_url,
-)
+from tenantfair.admin.tenants import changes
+from tenantfair.admin.tenants.actions import removal_url, removal_view, tenant_url
 from tenantfair.admin.tenants.columns import TECHNICAL, TenantColumnsMixin
 from tenantfair.admin.tenants.forms import (
     NewOverrideForm,
     OverrideForm,
+    has_hidden_members,
 )
 from tenantfair.admin.tenants.listing import (
     MEASURES,
@@ -56,8 +51,11 @@ from tenantfair.models import Partition
 from tenantfair.policy.options import SCHEDULING
 from tenantfair.policy.similar import similar_tenants
 
-# The fields that are hidden beside the button of each action. Only the form changes the end of a pause.
-_REPLACED_BY_BUTTON: Final = {"pause_scopes": ("paused", "pause_for"), "resume_scopes": ("paused",)}
+# The fields that stand beside the button "Pause", with their placeholders.
+_PAUSE_FIELDS: Final = {
+    "reason": gettext_lazy("Reason for a pause"),
+    "pause_for": gettext_lazy("Length of a pause, such as 2h"),
+}
 
 
 class _NamedScope:
@@ -92,7 +90,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     search_help_text = gettext_lazy(
         "The beginning of a tenant id. If none matches exactly, similar ids are shown."
     )
-    actions = ("reset_overrides", "pause_scopes", "resume_scopes")
+    actions = ("set_overrides", "reset_overrides", "pause_scopes", "resume_scopes")
     change_list_template = "tenantfair/admin/partition_list.html"
     change_form_template = "tenantfair/admin/partition_form.html"
     sortable_by = tuple(MEASURES)
@@ -107,7 +105,8 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         return self.has_override_permission(request)
 
     def has_change_permission(self, request: HttpRequest, obj: Partition | None = None) -> bool:
-        return self.has_override_permission(request)
+        is_shared = isinstance(obj, Partition) and has_hidden_members(obj, self.get_queryset(request))
+        return self.has_override_permission(request) and not is_shared
 
     def has_view_permission(self, request: HttpRequest, obj: Partition | None = None) -> bool:
         return super().has_view_permission(request, obj) or self.has_override_permission(request)
@@ -180,7 +179,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             for option in SCHEDULING
             if editable and (option.kind != "tenant" or sees_group(self, request, obj))
         ]
-        options += ["pause_for"] if editable else []
+        options += _PAUSE_FIELDS if editable and self._pause_action(request, obj) != "pause" else []
         identity = ("scope", "whole_id") if obj.scope_key and names.tenant_rows() else ("scope",)
         return [
             (None, {"fields": (*identity, "cap", *editable)}),
@@ -195,13 +194,18 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             access, obj = Access(self.admin_site, request), context["adminform"].form.instance
             context |= group_links(self, request, obj)
             context["summary"] = summary(access, obj)
-            context["pause_action"] = self._pause_action(request, obj)
+            context["has_hidden_members"] = has_hidden_members(obj, self.get_queryset(request))
+            context["pause_action"] = action = self._pause_action(request, obj)
             form = context["adminform"].form
-            for name in form.fields.keys() & _REPLACED_BY_BUTTON.get(context["pause_action"], ()):
-                # After a conflict, a hidden value would undo the other person's pause.
-                if not context.get("is_popup") and not (form.is_bound and name in form.changed_data):
-                    form.fields[name].widget = HiddenInput()
-            context["longest_reason"] = LONGEST_REASON
+            # After a conflict, a hidden value would undo the other person's pause.
+            if action and not (form.is_bound and "paused" in form.changed_data):
+                form.fields["paused"].widget = HiddenInput()
+            if action == "pause":
+                for field, text in _PAUSE_FIELDS.items():
+                    form.fields[field].widget = TextInput(
+                        {"placeholder": text, "aria-label": text, "size": 28}
+                    )
+                context["pause_fields"] = [form[name] for name in _PAUSE_FIELDS]
             context["removal_url"] = removal_url(self, request, obj.scope_key)
             context["history"] = tenant_history(access, obj.scope_key)
             if (rows := names.tenant_rows()) and (name := names.name_of(obj.scope_key)) and name.url:
@@ -210,9 +214,12 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         return super().render_change_form(request, context, *args, **kwargs)
 
     def _pause_action(self, request: HttpRequest, obj: Partition) -> str:
-        """Return the action that pauses or resumes the tenant; empty if this user has no such action."""
-        action = "resume_scopes" if inspection_of(obj).paused else "pause_scopes"
-        return action if action in self.get_actions(request) else ""
+        """Return "pause" or "resume" for the page's button; empty if it has a checkbox instead."""
+        action = "resume" if inspection_of(obj).paused else "pause"
+        is_offered = f"{action}_scopes" in self.get_actions(request) and self.has_change_permission(
+            request, obj
+        )
+        return action if is_offered else ""
 
     def get_form(
         self, request: HttpRequest, obj: Partition | None = None, change: bool = False, **kwargs: Any
@@ -254,18 +261,21 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
 
     # Actions
 
+    @admin.action(permissions=["override"], description=gettext_lazy("Set a cap"))
+    def set_overrides(self, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse | None:
+        return changes.SetCap(self, request).apply(queryset)
+
     @admin.action(permissions=["override"], description=gettext_lazy("Reset the override to the default cap"))
     def reset_overrides(self, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse | None:
-        """Ask for confirmation, then reset the chosen overrides that have not changed since."""
-        return reset_after_confirmation(self, request, queryset)
+        return changes.ResetCap(self, request).apply(queryset)
 
     @admin.action(permissions=["override"], description=gettext_lazy("Pause the chosen tenants"))
     def pause_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse | None:
-        return set_paused(self, request, queryset, paused=True)
+        return changes.Pause(self, request).apply(queryset)
 
     @admin.action(permissions=["override"], description=gettext_lazy("Resume the chosen tenants"))
     def resume_scopes(self, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse | None:
-        return set_paused(self, request, queryset, paused=False)
+        return changes.Resume(self, request).apply(queryset)
 
 
 class PartitionAdmin(PartitionAdminMixin, ThemedModelAdmin):

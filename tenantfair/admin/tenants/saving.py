@@ -25,6 +25,7 @@ from tenantfair.admin.base.markup import (
     scope_label,
 )
 from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
+from tenantfair.admin.base.pauses import pause_text
 from tenantfair.admin.tenants.actions import (
     tenant_url,
 )
@@ -66,8 +67,12 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
                 raise PermissionDenied
         obj.max_active, obj.partition_version = cap, version
         attach_inspections([obj])
-        if change and form.changed_options:
+        if change and set(form.changed_options) - {"paused", "pause_for"}:
             self.message_user(request, _("The scheduling options were saved."), messages.SUCCESS)
+        if change and {"paused", "pause_for"} & {*form.changed_options}:
+            found = inspection_of(obj)
+            text = f"{scope_label(obj.scope_key)}: {pause_text(found.paused, found.paused_until)}."
+            self.message_user(request, text, messages.SUCCESS)
         if new_parent is not None:
             text = _("The parent %s starts a new group.") % (names.named(new_parent) or quoted(new_parent))
             self.warn_with_near_matches(request, text, new_parent)
@@ -135,7 +140,7 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         self._say_saved(request, obj)
         if IS_POPUP_VAR in request.POST:
             return self._close_popup(request, obj, action="change", new_value=obj.scope_key)
-        if "_continue" in request.POST:
+        if request.POST.keys() & {"_continue", "_pause", "_resume"}:
             return HttpResponseRedirect(request.get_full_path())
         if "_addanother" in request.POST:
             return self._redirect(request, self.url("add"))

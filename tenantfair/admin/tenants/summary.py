@@ -8,7 +8,7 @@ from django.http import HttpRequest
 from django.utils.translation import gettext as _
 
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.counts import number
+from tenantfair.admin.base.counts import less, number
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import (
     STATE_LABELS,
@@ -29,7 +29,7 @@ from tenantfair.admin.tenants.listing import (
 )
 from tenantfair.models import Partition, Run
 from tenantfair.monitoring import Count
-from tenantfair.monitoring.retries import read_retries
+from tenantfair.monitoring.retries import NONE_APART, read_apart, read_retries
 
 # How many members a parent's page links to.
 MAX_MEMBERS: Final = 50
@@ -48,10 +48,14 @@ def summary(access: Access, tenant: Partition) -> dict[str, Any]:
             str(STATE_LABELS[word]), number(count), links.runs(tenant=key, state=word), details, is_bad
         )
 
-    due = backlog_of(inspection)
+    apart = read_apart([key], using=access.using).get(key, NONE_APART)
+    due = less(backlog_of(inspection), apart.retrying)
     cap = [] if inspection.cap is None else [_("cap %s") % number(inspection.cap)]
     waited = [_("longest for %s") % duration(inspection.oldest_due_wait)] if due else []
     tiles = [tile("running", inspection.admitted_claimed, *cap), tile("due", due, *waited)]
+    if held := apart.held_by_paused_tasks:
+        url, details = links.runs(tenant=key, state="scheduled"), [_("counted as scheduled")]
+        tiles.append(Tile(_("held by a paused task"), number(held), url, details, is_bad=True))
     if inspection.max_backlog is not None:
         notes = [_("backlog quota %s") % number(inspection.max_backlog)]
         notes += [_("enqueues are refused")] if inspection.is_full else []

@@ -295,7 +295,6 @@ class _Removal:
 
     def _stop_starts(self) -> None:
         with self.database.short_transaction():
-            self.periodic.filter(enabled=True).update(enabled=False)
             self._drop_handover()
             self.partition.exclude(paused_until=None).update(paused_until=None)
             # A move's hold may end before the removal does.

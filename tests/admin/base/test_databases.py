@@ -12,7 +12,17 @@ from django.urls import reverse
 from tenantfair import policy, runs
 from tenantfair.admin.base import databases as admin_databases
 from tenantfair.models import Partition, PeriodicTask, Run, WorkerStatus
-from tests.support.admin_pages import Page, messages_of, page_of, person, run_url, runs_url
+from tests.support.admin_pages import (
+    Page,
+    act_on_tenants,
+    is_missing,
+    messages_of,
+    page_of,
+    person,
+    run_url,
+    runs_url,
+    versions_at,
+)
 from tests.support.db.many_databases import EAST, PLACED, down
 from tests.support.tasks import add
 
@@ -130,9 +140,7 @@ def test_the_policy_and_a_tenant_change_on_the_database_shown(admin_client):
         "is on the database default" in page_of(admin_client.post(address, {**form, "parent": "acme"})).text
     )
     admin_client.post(address, form)
-    admin_client.post(
-        url("partition_changelist") + ON_EAST, {"action": "pause_scopes", "_selected_action": "emca"}
-    )
+    act_on_tenants(admin_client, "pause_scopes", "emca", query=ON_EAST)
     assert Partition.objects.using(EAST).values_list("max_active", "weight", "paused").get() == (2, 5, True)
     assert not Partition.objects.filter(pk="emca").exists()
 
@@ -149,9 +157,11 @@ def test_a_new_row_is_saved_on_its_tenants_database(admin_client):
         admin_client.post(url("periodictask_add") + query, {**NIGHTLY, "tenant": tenant})
     for alias in ("default", EAST):
         PeriodicTask.objects.using(alias).update(id=7)
-    moved = admin_client.post(url("periodictask_change", 7) + ON_EAST, {**NIGHTLY, "tenant": "acme"})
+    shown = versions_at(admin_client, url("periodictask_change", 7) + ON_EAST)
+    moved = admin_client.post(url("periodictask_change", 7) + ON_EAST, {**NIGHTLY, **shown, "tenant": "acme"})
     assert "is on the database default" in page_of(moved).text
-    admin_client.post(url("periodictask_delete", 7) + ON_EAST, {"post": "yes"})
+    deletion = url("periodictask_delete", 7) + ON_EAST
+    admin_client.post(deletion, page_of(admin_client.get(deletion)).fields)
     assert PeriodicTask.objects.get().tenant == "acme"
     assert not PeriodicTask.objects.using(EAST).exists()
 
@@ -222,6 +232,6 @@ def test_limited_staff_stay_limited_on_each_database():
         assert "emca" not in text
         assert "also has results" not in text
     assert f"{EAST} up 0 0 0 0 0" in page_of(client.get(url("dashboard_changelist"))).text
-    assert client.get(run_url(7) + ON_EAST).status_code == 404
+    assert is_missing(client.get(run_url(7) + ON_EAST))
     client.post(runs_url(ON_EAST), {"action": "cancel_runs", "_selected_action": 7, "post": "yes"})
     assert cancelled_on() == []

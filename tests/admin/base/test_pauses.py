@@ -10,7 +10,7 @@ from tenantfair.admin.base.markup import exact_time
 from tenantfair.models import AuditEntry
 from tests.support.admin_pages import (
     POLICY_URL,
-    messages_of,
+    act_on_tenants,
     page_of,
     partition_url,
     partitions_url,
@@ -22,7 +22,9 @@ from tests.support.factories import policy_in_force, run_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-PAUSE = {"action": "pause_scopes", "_selected_action": "acme", "_continue": "1"}
+
+def pause(client, tenant="acme", **typed):
+    return act_on_tenants(client, "pause_scopes", tenant, **typed)
 
 
 @pytest.fixture
@@ -35,12 +37,12 @@ def test_a_paused_tenant_says_so_once_with_author_and_reason(ada):
     run = run_in("queued")
     assert "reason" in page_of(ada.get(partition_url("acme"))).fields
 
-    ada.post(partitions_url(), {**PAUSE, "reason": "<b>unpaid\0"})
+    pause(ada, reason="<b>unpaid\a")
 
     for address in (partition_url("acme"), run_url(run.pk)):
         text = page_of(ada.get(address)).text
         assert text.count("tenant is paused") == 1
-        assert "s ago by ada. Reason: <b>unpaid\\x00 Resume the tenant." in text
+        assert "s ago by ada. Reason: <b>unpaid\\x07 Resume the tenant." in text
     text = page_of(person("view_partition").get(partition_url("acme"))).text
     assert "s ago. Resume the tenant." in text
     assert "unpaid" not in text
@@ -48,9 +50,9 @@ def test_a_paused_tenant_says_so_once_with_author_and_reason(ada):
 
 def test_the_reason_of_an_earlier_pause_is_not_shown(ada):
     run = run_in("queued")
-    ada.post(partitions_url(), {**PAUSE, "reason": "unpaid"})
+    pause(ada, reason="unpaid")
     policy.resume("acme")
-    ada.post(partitions_url(), PAUSE)
+    pause(ada)
 
     assert "ago by ada. Resume the tenant." in page_of(ada.get(run_url(run.pk))).text
 
@@ -63,10 +65,10 @@ def hours_left():
 def test_the_action_takes_a_length_and_the_pages_show_the_end(ada, admin_client):
     run_in("queued")
     for address in (partition_url("acme"), partitions_url()):
-        assert "length" in page_of(ada.get(address)).fields
+        assert "pause_for" in page_of(ada.get(address)).fields
 
-    for length, hours in [("", None), ("2h", 2), ("", None), ("1h", 1), ("3h", 3)]:
-        ada.post(partitions_url(), {**PAUSE, "length": length})
+    for length, hours in [("2h", 2), ("1h", 2), ("3h", 3)]:
+        pause(ada, pause_for=length)
         assert (policy.inspect("acme").paused, hours_left()) == (True, hours)
 
     sentence = f"The pause ends at {exact_time(policy.inspect('acme').paused_until)}. Paused"
@@ -91,9 +93,10 @@ def test_the_banner_names_an_end_only_if_every_pause_has_one(ada, admin_client):
 def test_an_unreadable_length_pauses_nothing(ada, length):
     run_in("queued")
 
-    answered = ada.post(partitions_url(), {**PAUSE, "length": length}, follow=True)
+    answered = pause(ada, pause_for=length, reason="unpaid")
 
-    assert messages_of(answered)
+    assert answered.context["form"].errors.keys() == {"pause_for"}
+    assert page_of(answered).fields["reason"] == ["unpaid"]
     assert not policy.inspect("acme").paused
 
 
@@ -104,7 +107,7 @@ def test_the_form_sets_an_end_and_keeps_it_through_other_edits(ada):
         version = policy.inspect("acme").override_version
         return ada.post(partition_url("acme"), {"weight": 1, "expected_version": version, **fields})
 
-    assert "Tick “Paused” too" in page_of(save(pause_for="2h")).text
+    assert "Pause too" in page_of(save(pause_for="2h")).text
     assert not policy.inspect("acme").paused
     for fields, hours in [({"pause_for": "2h"}, 2), ({"weight": 2}, 2), ({"pause_for": "5h"}, 5)]:
         assert save(paused="on", **fields).status_code == 302
@@ -121,10 +124,10 @@ def test_a_pause_of_all_tenants_has_its_reason_too(ada):
 
 def test_the_reason_stays_on_the_tenants_database(east, admin_client):
     policy.put_override("emca", 2, using=EAST)
-    fields = {**PAUSE, "_selected_action": "emca", "reason": "unpaid"}
 
-    answered = admin_client.post(partitions_url(f"?database={EAST}"), fields, follow=True)
+    pause(admin_client, "emca", query=f"?database={EAST}", reason="unpaid")
 
+    answered = admin_client.get(partition_url("emca") + f"?database={EAST}")
     assert "by admin. Reason: unpaid" in page_of(answered).text
     assert not AuditEntry.objects.filter(action="pause_reason")
 

@@ -9,7 +9,7 @@ from django.contrib.admin.models import LogEntry
 from tenantfair import runs
 from tenantfair.models import Run
 from tenantfair.testing import drain
-from tests.support.admin_pages import messages_of, page_of, person, run_url, runs_url
+from tests.support.admin_pages import is_missing, messages_of, page_of, person, run_url, runs_url
 from tests.support.factories import LONG_AGO, claim, policy_in_force, run_in
 from tests.support.tasks import echo
 
@@ -127,7 +127,7 @@ def test_a_signal_needs_its_permission_and_a_visible_run(staff):
     assert "Send a signal" not in page_of(other.get(run_url(own.pk))).text
     assert other.post(runs_url(f"{own.pk}/signal/")).status_code == 403
     assert person("signal_run", name="blind").post(runs_url(f"{own.pk}/signal/")).status_code == 403
-    assert staff.post(runs_url(f"{hidden.pk}/signal/")).status_code == 404
+    assert is_missing(staff.post(runs_url(f"{hidden.pk}/signal/")))
     assert Run.objects.filter(status="waiting").count() == 2
 
 

@@ -207,7 +207,9 @@ def test_retrying_runs_are_listed_and_named_whether_due_or_not(reader):
 
     assert retrying == [made["queued"], made["scheduled"]]
     words = [(run, run.word) for run in rows(show(reader, state="due"))]
-    assert words == [(made["queued"], "retrying"), (made["ready"], "due"), (fresh, "due")]
+    assert words == [(made["ready"], "due"), (fresh, "due")]
+    assert [run.word for run in retrying] == ["retrying"] * 2
+    assert rows(show(reader, state="scheduled")) == []
 
 
 def test_the_waiting_runs_include_timed_waits_and_show_their_age(admin_client):

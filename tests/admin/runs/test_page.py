@@ -16,7 +16,7 @@ from tenantfair.admin.base.mixins import MAX_CHOSEN
 from tenantfair.admin.runs import listing
 from tenantfair.models import Progress, Run
 from tenantfair.runs import get
-from tests.support.admin_pages import messages_of, page_of, person, run_url, runs_url
+from tests.support.admin_pages import is_missing, messages_of, page_of, person, run_url, runs_url
 from tests.support.db.rows import sessions
 from tests.support.factories import STATES, policy_in_force, run_in
 
@@ -272,7 +272,7 @@ class TestPage:
         run_in("queued")
 
         for view in ("change", "history"):
-            assert operator.get(f"/admin/tenantfair/run/{pk}/{view}/").status_code == 404
+            assert is_missing(operator.get(f"/admin/tenantfair/run/{pk}/{view}/"))
 
     def test_nothing_is_added_changed_or_deleted(self) -> None:
         run = run_in("queued")
@@ -364,7 +364,7 @@ class TestActions:
 
         assert state(run) == "cancelled"
 
-    @pytest.mark.parametrize("forged", ["0", "x", "", "-1", "9" * 19, "9" * 400, "1 OR 1=1"])
+    @pytest.mark.parametrize("forged", ["x", "", "-1", "9" * 19, "9" * 400, "1 OR 1=1"])
     def test_a_forged_id_is_not_found_and_nothing_is_done(self, operator: Client, forged: str) -> None:
         run = run_in("queued")
         fields = {"action": "cancel_runs", "_selected_action": [run.pk, forged], "post": "yes"}

@@ -14,6 +14,7 @@ from tests.support.admin_pages import (
     EVERYTHING,
     OVERVIEW_URL,
     POLICY_URL,
+    act_on_tenants,
     messages_of,
     page_of,
     partition_url,
@@ -123,7 +124,7 @@ def test_a_request_with_only_the_cap_leaves_options_and_pauses_alone(staff):
         ({"parent": "member"}, "That tenant has a parent"),
         (
             {"weight": 7, "expected_version": 0},
-            "Weight: 2 (version 1), and you asked for Cap override: 3, Weight: 7",
+            "Weight: 2, and you asked for Cap override: 3, Weight: 7",
         ),
     ],
 )
@@ -157,7 +158,7 @@ def test_a_parents_page_lists_its_first_members(staff, monkeypatch):
 
 def test_the_actions_pause_and_resume_and_need_the_permission(staff):
     def act(client, action):
-        return client.post(partitions_url(), {"action": action, "_selected_action": ["acme"]}, follow=True)
+        return act_on_tenants(client, action, "acme")
 
     viewer = person("view_partition", name="viewer")
     act(viewer, "pause_scopes")
@@ -165,7 +166,7 @@ def test_the_actions_pause_and_resume_and_need_the_permission(staff):
     assert "weight 2" in page_of(viewer.get(ACME)).text
     assert not policy.inspect("acme").paused
     assert messages_of(act(staff, "pause_scopes")) == ["1 tenant was paused."]
-    assert messages_of(act(staff, "pause_scopes")) == ["0 tenants were paused."]
+    assert messages_of(act(staff, "pause_scopes")) == ["1 tenant needed no change."]
     assert messages_of(act(staff, "resume_scopes")) == ["1 tenant was resumed."]
     assert (policy.inspect("acme").paused, LogEntry.objects.count()) == (False, 2)
 

@@ -101,9 +101,10 @@ def test_the_buttons_lead_to_the_confirmations(staff: Client) -> None:
 def test_the_button_pauses_and_resumes_and_returns_to_the_tenant(staff: Client) -> None:
     for paused in (True, False):
         fields = page_of(staff.get(partition_url("deep"))).fields
-        sent = {name: fields[name][-1] for name in ("action", "_selected_action", "_continue")}
+        sent = {name: fields[name] for name in ("expected_version", "weight")}
+        sent["_pause" if paused else "_resume"] = "1"
 
-        assert staff.post(partitions_url(), sent).headers["Location"] == partition_url("deep")
+        assert staff.post(partition_url("deep"), sent).headers["Location"] == partition_url("deep")
         assert policy.inspect("deep").paused is paused
 
 

@@ -64,6 +64,7 @@ FILES = {
         from customers.models import Customer, Domain
         from tenantfair import policy, runs
         from tenantfair.models import PeriodicTask
+        from tests.support.admin_crawl import HIDDEN_CAP, MARK, crawl, give_hidden_relatives
         from tests.support.tasks import echo
         from urls import LIMITS, PAGES, Limited
 
@@ -166,6 +167,19 @@ FILES = {
             ]
             return [[status(limit) for limit in limits] for limits in (broad, narrow)]
 
+        def crawled():
+            operator = signed_in("public")
+            give_hidden_relatives(operator, "acme")
+            runs.enqueue(echo, tenant_id="acme")
+            runs.enqueue(echo, tenant_id=f"{MARK}-neighbour")
+            own = Q(scope_key="acme")
+            LIMITS.update(run=own, partition=own, periodictask=Q(tenant="acme"))
+            pages = [f"{model._meta.model_name}/" for model in PAGES]
+            pages += ["partition/acme/history/", "policy/1/history/"]
+            seen = crawl(signed_in("acme"), [f"/limited/tenantfair/{page}" for page in pages])
+            leaks = [url for url, html in seen.items() if MARK in html or HIDDEN_CAP.search(html)]
+            return {"leaks": leaks, "followed links": len(seen) > len(pages)}
+
         def by_limit():
             own, client, seen = Q(scope_key="acme"), signed_in("acme"), {}
             for name, limits in {
@@ -237,3 +251,7 @@ def test_a_customer_that_may_not_change_its_limits_cannot_shed_them_by_removing_
 
 def test_a_filter_that_cannot_pick_out_an_owner_opens_no_page(project):
     assert project.evaluate("by_lookup") == [[403] * 14, [200] * 8]
+
+
+def test_a_customer_reads_nothing_of_a_parent_a_neighbour_or_a_former_holder_of_its_id(project):
+    assert project.evaluate("crawled") == {"leaks": [], "followed links": True}

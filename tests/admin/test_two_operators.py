@@ -1,0 +1,171 @@
+"""Two operators open a page before either saves. Neither loses a change, or what was typed."""
+
+from datetime import timedelta
+
+import pytest
+
+from tenantfair import claim, policy, runs
+from tenantfair.models import Partition, PeriodicTask
+from tests.support.admin_pages import (
+    act_on_tenants,
+    is_missing,
+    messages_of,
+    page_of,
+    partition_url,
+    partitions_url,
+    person,
+    versions_at,
+)
+from tests.support.factories import policy_in_force, run_in
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+ACME = partition_url("acme")
+PERIODIC = "/admin/tenantfair/periodictask/"
+RIGHTS = ("override_cap", "change_policy", "view_queue", "remove_tenant", "view_auditentry")
+RIGHTS += ("add_periodictask", "change_periodictask", "delete_periodictask")
+SCHEDULE = {"tenant": "acme", "name": "sum", "task": "tests.support.tasks.add", "every": 60, "missed": "skip"}
+
+
+@pytest.fixture
+def ada():
+    policy_in_force()
+    run_in("queued")
+    return person(*RIGHTS, name="ada")
+
+
+@pytest.fixture
+def bob():
+    return person(*RIGHTS, name="bob")
+
+
+def pause():
+    found = policy.inspect("acme")
+    return found.paused, found.paused_until
+
+
+@pytest.mark.parametrize("is_fresh", [False, True])
+@pytest.mark.parametrize("url", [ACME, partitions_url()])
+def test_a_short_pause_does_not_end_one_without_an_end(ada, bob, url, is_fresh):
+    shown = versions_at(bob, url)
+    act_on_tenants(ada, "pause_scopes", "acme", reason="fraud")
+    fields = {"action": "pause_scopes", "_selected_action": "acme", "_pause": "1", "weight": 1}
+
+    answer = bob.post(
+        url, fields | (versions_at(bob, url) if is_fresh else shown) | {"pause_for": "15s"}, follow=True
+    )
+
+    assert ("To shorten it, resume first" if is_fresh else "changed in the meantime") in answer.text
+    assert pause() == (True, None)
+    assert "by ada. Reason: fraud" in page_of(bob.get(ACME)).text
+
+
+def test_a_pause_that_the_list_did_not_show_is_resumed_only_after_a_question(ada, bob):
+    shown = versions_at(ada, partitions_url())
+    act_on_tenants(bob, "pause_scopes", "acme")
+
+    asked = page_of(
+        ada.post(partitions_url(), {"action": "resume_scopes", "_selected_action": "acme"} | shown)
+    )
+
+    assert "it is now paused" in asked.text
+    assert pause() == (True, None)
+    ada.post(partitions_url(), asked.fields)
+    assert pause() == (False, None)
+
+
+def test_new_arguments_do_not_enable_a_periodic_task_that_was_disabled_meanwhile(ada, bob):
+    ada.post(PERIODIC + "add/", SCHEDULE | {"args": "[1, 2]", "enabled": "on"})
+    url = f"{PERIODIC}{PeriodicTask.objects.get().pk}/change/"
+    form = SCHEDULE | versions_at(bob, url)
+    ada.post(url, form | {"args": "[1, 2]"})
+
+    refused = bob.post(url, form | {"args": "[31, 42]", "enabled": "on"})
+
+    assert "changed in the meantime" in refused.text
+    assert refused.context["adminform"].form["args"].value() == "[31, 42]"
+    assert PeriodicTask.objects.values_list("enabled", "args").get() == (False, [1, 2])
+
+
+def test_a_periodic_task_that_was_deleted_meanwhile_keeps_what_was_typed(ada, bob):
+    ada.post(PERIODIC + "add/", SCHEDULE | {"args": "[1, 2]"})
+    url = f"{PERIODIC}{PeriodicTask.objects.get().pk}/change/"
+    form = SCHEDULE | versions_at(bob, url) | {"args": "[31, 42]"}
+    PeriodicTask.objects.all().delete()
+
+    refused = bob.post(url, form, follow=True)
+
+    assert "deleted in the meantime" in refused.text
+    assert "[31, 42]" in refused.text
+    assert not PeriodicTask.objects.exists()
+
+
+def test_a_queues_rate_does_not_remove_a_cap_that_was_set_meanwhile(ada, bob):
+    url = "/admin/tenantfair/queue/?limit=llm"
+    shown = versions_at(bob, url)
+    ada.post(url, shown | {"cap": 20})
+
+    refused = page_of(bob.post(url, shown | {"rate": "5/s"}))
+
+    assert "it is now Cap 20" in refused.text
+    assert refused.fields["rate"] == ["5/s"]
+    assert policy.get_default().queue_limits["llm"].cap == 20
+
+
+def test_a_removal_that_is_stopped_leaves_the_periodic_tasks_and_is_recorded_as_begun(ada):
+    assert claim.claim_due(1).leases
+    run_in("queued")
+    PeriodicTask.objects.create(**SCHEDULE)
+
+    assert not runs.remove_tenant("acme", timeout=timedelta(0)).removed
+    act_on_tenants(ada, "resume_scopes", "acme")
+
+    assert PeriodicTask.objects.get().enabled
+    history = ada.get("/admin/tenantfair/auditentry/").text.lower()
+    assert "began to remove the tenant" in history
+    assert "removed the tenant" not in history.partition('id="result_list"')[2]
+
+
+def test_one_press_stores_the_cap_and_the_pause_and_a_mistake_keeps_both(ada):
+    typed = versions_at(ada, ACME) | {"weight": 1, "max_active": 4, "reason": "unpaid"}
+
+    for mistake in ({"_save": ""}, {"_pause": "", "pause_for": "soon"}):
+        fields = page_of(ada.post(ACME, typed | mistake)).fields
+        assert (fields["max_active"], fields["reason"]) == (["4"], ["unpaid"])
+    assert (Partition.objects.get().max_active, pause()) == (None, (False, None))
+
+    ada.post(ACME, typed | {"_pause": ""})
+    assert (Partition.objects.get().max_active, pause()) == (4, (True, None))
+    assert "Reason: unpaid" in page_of(ada.get(ACME)).text
+
+
+def test_the_ticked_tenants_get_a_cap_although_one_was_removed_meanwhile(ada):
+    for name in "abc":
+        policy.put_override(name, 1)
+    asked = page_of(act_on_tenants(ada, "set_overrides", "a", "b", "c"))
+    runs.remove_tenant("b")
+
+    answer = ada.post(partitions_url(), asked.fields | {"cap": 8}, follow=True)
+
+    assert messages_of(answer) == ["1 of the chosen rows no longer exists.", "2 overrides were set."]
+    assert dict(Partition.objects.values_list("pk", "max_active")) == {"a": 8, "c": 8, "acme": None}
+    assert is_missing(ada.get(partition_url("b")))
+
+
+def test_a_list_of_tenants_is_not_taken_for_one_new_id(ada):
+    answer = ada.post(partitions_url("add/"), {"tenant": "acme, b, c", "max_active": 3})
+
+    assert "This names several tenants" in answer.text
+    assert Partition.objects.get().pk == "acme"
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+def test_limited_staff_cannot_pause_members_that_they_cannot_see(ada):
+    policy.configure("hidden", parent="acme")
+
+    (said,) = messages_of(act_on_tenants(ada, "pause_scopes", "acme"))
+
+    assert said == "1 tenant has members that you cannot see, and was left alone."
+    assert "members that you cannot see" in ada.get(ACME).text
+    assert ada.post(ACME, {"_pause": ""}).status_code == 403
+    assert pause() == (False, None)

@@ -5,7 +5,7 @@ from django.db.models import QuerySet
 from django.http import HttpRequest
 
 from example_project.statements.models import Customer, Import
-from example_project.statements.uploads import book, status_of
+from example_project.statements.uploads import book
 
 
 @admin.register(Customer)
@@ -24,9 +24,7 @@ class ImportAdmin(admin.ModelAdmin):
 
     @admin.action(description="Book the chosen imports that are not booked yet", permissions=["change"])
     def book_imports(self, request: HttpRequest, queryset: QuerySet[Import]) -> None:
-        unbooked = queryset.filter(booked_at=None).select_related("customer").order_by("pk")
+        unbooked = [each for each in queryset.defer("content").order_by("pk") if not each.is_booked]
         for statement in unbooked:
-            status = status_of(statement)
-            if status is None or status.state in {"cancelled", "failed"}:
-                book(statement)
+            book(statement)
         self.message_user(request, f"Imports being booked: {len(unbooked)}.")

@@ -3,9 +3,19 @@
 from django import forms
 from django.core.files.uploadedfile import UploadedFile
 
-from example_project.statements.decoding import ENCODINGS, BadEncoding, decode
-
 MAX_BYTES = 256 * 1024
+ENCODINGS = {
+    "utf-8-sig": "UTF-8",
+    "utf-16": "UTF-16",
+    "cp1252": "Windows-1252 (Western European)",
+    "cp1250": "Windows-1250 (Central European)",
+    "cp1251": "Windows-1251 (Cyrillic)",
+    "cp1253": "Windows-1253 (Greek)",
+    "cp1254": "Windows-1254 (Turkish)",
+    "cp1257": "Windows-1257 (Baltic)",
+    "mac_roman": "Mac Roman",
+    "cp850": "DOS 850",
+}
 
 
 class UploadForm(forms.Form):
@@ -17,11 +27,7 @@ class UploadForm(forms.Form):
         max_length=200,
         widget=forms.FileInput(attrs={"accept": ".csv,text/csv"}),
     )
-    encoding = forms.ChoiceField(
-        help_text="Only for a file that is not in UTF-8.",
-        choices=[("", "Unknown"), *ENCODINGS.items()],
-        required=False,
-    )
+    encoding = forms.ChoiceField(choices=ENCODINGS, required=False)
 
     def clean_file(self) -> UploadedFile:
         uploaded: UploadedFile = self.cleaned_data["file"]
@@ -32,9 +38,12 @@ class UploadForm(forms.Form):
     def clean(self) -> None:
         if self.errors:
             return
+        encoding = self.cleaned_data["encoding"] or "utf-8-sig"
+        problem = f"The file is not text in {ENCODINGS[encoding]}. Choose its encoding, or save it in UTF-8."
         try:
-            self.cleaned_data["text"] = decode(
-                self.cleaned_data["file"].read(), self.cleaned_data["encoding"]
-            )
-        except BadEncoding as error:
-            self.add_error("file", str(error))
+            self.cleaned_data["text"] = text = self.cleaned_data["file"].read().decode(encoding)
+        except UnicodeDecodeError as error:
+            raise forms.ValidationError({"file": problem}) from error
+        # PostgreSQL cannot store this character.
+        if "\0" in text:
+            raise forms.ValidationError({"file": problem})

@@ -1,6 +1,7 @@
 """Customers, the statements they upload, and the transactions booked from those."""
 
 from django.db import models
+from django.template.defaultfilters import pluralize
 from django.urls import reverse
 
 
@@ -41,11 +42,20 @@ class Import(models.Model):
         return self.file_name
 
     @property
+    def is_booked(self) -> bool:
+        """Whether all its lines are booked."""
+        return self.booked_at is not None and not self.problem
+
+    @property
     def outcome(self) -> str:
         """What became of the file; empty until its booking has ended."""
-        if self.booked_at is None:
-            return self.stopped_as
-        return f"refused, {self.problem}" if self.problem else f"{self.transaction_count} transactions booked"
+        if self.is_booked:
+            return f"{self.transaction_count} transaction{pluralize(self.transaction_count)} booked"
+        end = self.stopped_as or (self.booked_at and f"refused, {self.problem}")
+        # Counted now, because a part that was running at a cancel may have ended since.
+        if end and (count := self.transaction_set.count()):
+            return f"stopped after {count} transaction{pluralize(count)}; upload it again to book the rest"
+        return end or ""
 
 
 class Transaction(models.Model):

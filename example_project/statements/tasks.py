@@ -7,7 +7,7 @@ from django.utils import timezone
 
 from example_project.statements.csvfile import BadStatement, read_statement
 from example_project.statements.models import Import, Transaction
-from tenantfair import RunContext, task
+from tenantfair import RunContext, runs, task
 from tenantfair.exceptions import DoNotRetry
 
 LINES_PER_PART = 500
@@ -19,7 +19,9 @@ _read_statement = lru_cache(maxsize=4)(read_statement)
 def note_end(context: RunContext, import_id: int, start: int = 0) -> None:
     """Note that a booking has stopped. The batch runs nothing more after a cancel or a poisoned run."""
     if context.ended.state in {"cancelled", "poisoned"}:
-        Import.objects.filter(pk=import_id).update(stopped_as=context.ended.state)
+        # The file may have been sent again since, and then has another batch.
+        own = Import.objects.filter(pk=import_id, work_id=runs.get(context.ended.run_id).batch_id)
+        own.update(stopped_as=context.ended.state)
 
 
 @task(timeout=60, on_end=note_end)

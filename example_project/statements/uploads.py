@@ -11,15 +11,29 @@ from tenantfair.runs import NewRun
 
 @transaction.atomic
 def submit(customer: Customer, file_name: str, content: str) -> Import:
-    """Store one uploaded file and enqueue its booking."""
-    statement = Import.objects.create(customer=customer, file_name=file_name, content=content)
+    """Store one uploaded file and enqueue its booking. The same file again only books what is missing."""
+    # Without the lock, the two requests of a double click would both find nothing.
+    Customer.objects.select_for_update(no_key=True).get(pk=customer.pk)
+    statement = customer.import_set.filter(content=content).first()
+    statement = statement or customer.import_set.create(file_name=file_name, content=content)
     book(statement)
     return statement
 
 
 @transaction.atomic
 def book(statement: Import) -> None:
-    """Enqueue the parts of a statement, which run in parallel under the customer's cap, and their end."""
+    """Enqueue the parts of a statement and their end, unless it is booked or being booked.
+
+    The parts run in parallel under the customer's cap.
+    """
+    statement.refresh_from_db(from_queryset=Import.objects.select_for_update(no_key=True))
+    if statement.is_booked:
+        return
+    if (status := status_of(statement)) and not status.has_ended:
+        if not statement.stopped_as:
+            return
+        # A poisoned part keeps its batch open.
+        runs.cancel_batch(status.id)
     starts = range(0, len(statement.content.splitlines()) or 1, LINES_PER_PART)
     # The whole batch belongs to the tenant of its first run.
     part = book_part.using(tenant=statement.customer.slug)
@@ -28,8 +42,8 @@ def book(statement: Import) -> None:
         then=[NewRun.of(close_import, statement.pk)],
         on_failure=NewRun.of(refuse_import, statement.pk),
     )
-    statement.stopped_as = ""
-    statement.save(update_fields=["work_id", "stopped_as"])
+    statement.booked_at, statement.problem, statement.stopped_as = None, "", ""
+    statement.save(update_fields=["work_id", "booked_at", "problem", "stopped_as"])
 
 
 def status_of(statement: Import) -> runs.Status | None:

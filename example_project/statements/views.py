@@ -23,7 +23,7 @@ class Customers(ListView):
     context_object_name = "customers"
 
     def get_queryset(self) -> QuerySet[Customer]:
-        booked = Count("import", filter=Q(import__booked_at__isnull=False))
+        booked = Count("import", filter=Q(import__booked_at__isnull=False, import__problem=""))
         return Customer.objects.annotate(uploaded=Count("import"), booked=booked)
 
 
@@ -63,6 +63,8 @@ def cancel(request: HttpRequest, slug: str, pk: int) -> HttpResponse:
     statement = get_object_or_404(Import.objects.defer("content"), customer__slug=slug, pk=pk)
     if statement.work_id and (status := status_of(statement)) and not status.has_ended:
         runs.cancel_batch(statement.work_id, tenant_id=slug)
+        # `note_end` does so too, but not while the customer is paused.
+        Import.objects.filter(pk=pk, work_id=statement.work_id).update(stopped_as="cancelled")
     return redirect("statements:customer", slug)
 
 
@@ -81,5 +83,6 @@ class Upload(FormView):
 
     def form_valid(self, form: UploadForm) -> HttpResponse:
         statement = submit(self.customer, form.cleaned_data["file"].name, form.cleaned_data["text"])
-        messages.success(self.request, f"{statement.file_name} was taken in and will be booked soon.")
+        news = "is booked already" if statement.is_booked else "was taken in and will be booked soon"
+        messages.success(self.request, f"{statement.file_name} {news}.")
         return redirect(self.customer)

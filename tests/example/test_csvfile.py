@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from example_project.statements.csvfile import BadStatement, Line, read_statement
-from example_project.statements.decoding import BadEncoding, decode
 
 BOOKED = [
     Line(date(2026, 3, 2), "Bücher", Decimal("-34.90")),
@@ -42,42 +41,8 @@ def amounts(*cells):
         '1, -34.9, Bücher, 3/2/26\n2, "3,100", Salary, 3/27/26',
     ],
 )
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
-def test_every_layout_and_encoding_books_the_same(content, encoding):
-    assert read_statement(decode(content.encode(encoding))) == BOOKED
-
-
-@pytest.mark.parametrize(
-    ("text", "encoding"),
-    [
-        *((text, "cp1250") for text in ("Opłata", "Příjem", "Győr", "Łask")),
-        *((text, "cp1251") for text in ("Зарплата", "д")),
-        *((text, "mac_roman") for text in ("Bücher", "España", "García", "Ärzte")),
-        *((text, "cp850") for text in ("Café", "Bär")),
-        ("Νερό", "cp1253"),
-        ("Kadıköy", "cp1254"),  # noqa: RUF001
-        ("Rīga", "cp1257"),
-        ("Crème", "cp1252"),
-    ],
-)
-def test_the_encoding_is_asked_for_where_the_text_has_several_readings(text, encoding):
-    content = f"date,text,amount\n2026-03-02,Tea {text},1\n"
-
-    with pytest.raises(BadEncoding, match=f"“{text}” in .*Save it as CSV in UTF-8, or choose its encoding"):
-        decode(content.encode(encoding))
-    assert decode(content.encode(encoding), encoding) == decode(content.encode(), encoding) == content
-
-
-def test_what_is_surely_windows_1252_needs_no_question():
-    text = "Größe, Öl, été, MÜLLER \u2013 Joe\u2019s,£4,1\xa0250 €"
-
-    assert decode(text.encode("cp1252")) == text
-
-
-@pytest.mark.parametrize("text", ["Rent", "Bücher"])
-def test_utf_16_without_its_mark_is_refused(text):
-    with pytest.raises(BadEncoding, match="Save it as CSV in UTF-8"):
-        decode(text.encode("utf-16-le"))
+def test_every_layout_books_the_same(content):
+    assert read_statement(content) == BOOKED
 
 
 @pytest.mark.parametrize(
@@ -217,9 +182,9 @@ CELL = st.text() | st.text("0123456789.,-/ ()$+'T:", max_size=14)
 CONTENT = st.text() | st.builds(PLAIN.replace, st.sampled_from(["2026-03-02", "-34.90", ",", "\n"]), CELL)
 
 
-@given(st.binary() | CONTENT.map(str.encode))
+@given(st.text() | CONTENT)
 def test_any_file_gives_transactions_or_says_what_is_wrong(content):
-    with suppress(BadStatement, BadEncoding):
-        lines = read_statement(decode(content))
+    with suppress(BadStatement):
+        lines = read_statement(content)
         assert lines
         assert all(line.amount == round(line.amount, 2) for line in lines)

@@ -16,7 +16,7 @@ from django.core.files.uploadedfile import SimpleUploadedFile
 from django.core.management import call_command
 from django.test import Client, override_settings
 
-from tenantfair import runs
+from tenantfair import policy, runs
 from tenantfair.testing import drain
 
 pytestmark = pytest.mark.slow
@@ -79,7 +79,9 @@ def test_an_upload_from_a_german_spreadsheet_is_booked(site: Client, customer: A
     from example_project.statements.models import Transaction
 
     content = "Date;Text;Amount\r\n02.03.2026;Bücher;-1.034,90\r\n".encode("cp1252")
-    site.post("/customers/acme/upload/", {"file": SimpleUploadedFile("march.csv", content)})
+    site.post(
+        "/customers/acme/upload/", {"file": SimpleUploadedFile("march.csv", content), "encoding": "cp1252"}
+    )
     drain()
 
     assert str(Transaction.objects.get()) == "2026-03-02 Bücher -1034.90"
@@ -116,7 +118,7 @@ def test_booking_from_the_admin_enqueues_only_what_has_no_open_batch(site: Clien
     from example_project.statements.models import Import
     from example_project.statements.uploads import submit
 
-    queued, cancelled = submit(customer, "march.csv", GOOD), submit(customer, "april.csv", GOOD)
+    queued, cancelled = submit(customer, "march.csv", GOOD), submit(customer, "april.csv", LONG)
     runs.cancel_batch(cancelled.work_id)
 
     ImportAdmin(Import, admin.site).book_imports(Mock(), Import.objects.all())
@@ -141,8 +143,8 @@ def test_a_part_that_starts_again_books_nothing_twice(customer: Any) -> None:
 @pytest.mark.parametrize(
     ("content", "complaint"),
     [
-        (b"\xff\xfe", "The file is not text in UTF-8."),
-        (b"date\x00", "The file is not text."),
+        ("CAFFÈ".encode("mac_roman"), "The file is not text in UTF-8."),
+        ("date".encode("utf-16-le"), "The file is not text in UTF-8."),
         (b"x" * (256 * 1024 + 1), "The file is larger than 256 KiB."),
         (b"", "The submitted file is empty."),
     ],
@@ -223,13 +225,55 @@ def test_only_customers_with_refused_statements_are_reminded(customer: Any) -> N
     assert [(sent.to, sent.body.count("no header")) for sent in mail.outbox] == [([customer.email], 2)]
 
 
-def test_the_form_asks_for_an_encoding_and_takes_the_answer(site: Client, customer: Any) -> None:
+@pytest.mark.parametrize("saved_as", ["cp1250", "utf-16"])
+def test_the_form_asks_for_an_encoding_and_takes_the_answer(site, customer, saved_as) -> None:
     content = "date,text,amount\n2026-03-02,Příjem,1\n"
 
     def upload(encoding: str) -> Any:
-        file = SimpleUploadedFile("march.csv", content.encode("cp1250"))
+        file = SimpleUploadedFile("march.csv", content.encode(saved_as))
         return site.post("/customers/acme/upload/", {"file": file, "encoding": encoding})
 
-    assert "“Příjem” in Windows-1250" in upload("").content.decode()
-    assert upload("cp1250").status_code == 302
+    assert "not text in UTF-8. Choose its encoding" in upload("").content.decode()
+    assert upload(saved_as).status_code == 302
     assert customer.import_set.get().content == content
+
+
+def send(site, content):
+    upload = {"file": SimpleUploadedFile("march.csv", content.encode("utf-8-sig"))}
+    return site.post("/customers/acme/upload/", upload, follow=True).text
+
+
+def test_a_file_is_booked_once_however_often_it_is_sent(site, customer):
+    content = "date,text,amount\n2026-03-02,Rent,1\n"
+    send(site, content)
+    send(site, content)
+    drain()
+
+    assert "march.csv is booked already" in send(site, content)
+    assert len(drain()) == 0
+    assert [sent.body for sent in mail.outbox] == ["march.csv: 1 transaction booked."]
+
+
+def test_a_cancelled_booking_says_how_much_is_booked_and_the_same_file_completes_it(site, customer):
+    from example_project.statements.tasks import book_part
+
+    send(site, LONG)
+    statement = customer.import_set.get()
+    book_part.call(statement.pk, 0)
+    policy.pause("acme")
+
+    page = site.post(f"/customers/acme/imports/{statement.pk}/cancel/", follow=True).text
+
+    assert "stopped after 500 transactions; upload it again" in page
+    assert "<progress" in send(site, LONG)
+    policy.resume("acme")
+    drain()
+    assert [sent.body for sent in mail.outbox] == ["march.csv: 1200 transactions booked."]
+    assert customer.import_set.get().outcome == "1200 transactions booked"
+
+
+def test_a_refused_file_does_not_count_as_booked(site, customer):
+    send(site, "no statement")
+    drain()
+
+    assert [(each.uploaded, each.booked) for each in site.get("/").context["customers"]] == [(1, 0)]

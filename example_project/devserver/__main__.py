@@ -89,7 +89,8 @@ def _serve(server_url: str, port: int, noisy: int, flood: int) -> None:
                 flush=True,
             )
             while True:
-                pause(0.5, web, worker, slow, traffic)
+                # A worker that is drained in the admin exits with 0, and the site goes on without it.
+                pause(0.5, web, traffic, *(each for each in (worker, slow) if not each.has_finished))
 
 
 def _free(port: int) -> int:

@@ -88,6 +88,11 @@ class Child:
     def pid(self) -> int:
         return self._process.pid
 
+    @property
+    def has_finished(self) -> bool:
+        """Whether it has ended with code 0."""
+        return self._process.poll() == 0
+
     def check(self) -> None:
         """`ChildFailed` when it has ended."""
         code = self._process.poll()

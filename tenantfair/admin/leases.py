@@ -186,7 +186,8 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
                     stored=now,
                     wanted=asked,
                 )
-                policy.put_reaper(**wanted, using=current_alias())
+                if wanted != _gates(stored):
+                    policy.put_reaper(**wanted, using=current_alias())
         except ValidationError as error:
             form.add_error(None, error)
             return self._page(request, visible, {"gates": form})

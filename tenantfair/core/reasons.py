@@ -23,7 +23,7 @@ WorkerCause = Literal["no_worker", "workers_full", "awaiting_turn"]
 # Why a tenant's work waits. A run that is behind its serial key is not due, and has the reason "waiting".
 Cause = Literal[Limit, WorkerCause, "behind_key"]
 # What the database server makes work wait for.
-WaitsFor = Literal["lock", "standby", "connection"]
+WaitsFor = Literal["lock", "standby", "connection", "disk"]
 # A run has the first reason that applies, in this order.
 Reason = Literal[NotDue, Limit, "behind_own_runs", WorkerCause]
 

@@ -60,7 +60,7 @@ partitions = page_of(client.get(partitions_url()))
 assert OVERVIEW_URL in partitions.links
 assert partitions.fields["_selected_action"] == [" tenantless", "acme"]
 assert "Runs of this tenant" in page_of(client.get(partition_url("acme"))).text
-assert page_of(client.get(partition_url("acme"))).fields["action"] == ["pause_scopes"]
+assert 'name="_pause"' in client.get(partition_url("acme")).text
 
 client.post(runs_url(), {"action": "cancel_runs", "_selected_action": created["queued"].pk, "post": "yes"})
 client.post(partition_url("acme"), {"max_active": 4, "expected_version": 1})

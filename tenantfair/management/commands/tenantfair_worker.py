@@ -194,7 +194,6 @@ class Command(BaseCommand):
                 if isinstance(error.__cause__, SchemaMismatch):  # `migrate` changes no file
                     reloader.wait(lambda: process.stops or _is_migrated(options["database"]))
                     reloader.note_change()
-            if code == EXIT_DRAINED and not (options["processes"] or process.is_to_be_replaced):
                 reloader.wait(lambda: process.stops)
         if reloader.should_restart:
             if not process.is_supervised:

@@ -1,4 +1,4 @@
-"""Restates the findings that a lock, a standby or a full server explains, so that they blame nothing else."""
+"""Restates the findings that a state of the server explains, so that they blame nothing else."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tenantfair.db import Database
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Kind, Problem
 from tenantfair.runs.explanation import server_waits
-from tenantfair.runs.explanation.server_waits import ServerWait
+from tenantfair.runs.explanation.server_waits import Held, ServerWait
 
 # What remains of each message without its culprit and its advice.
 _SYMPTOMS: Final[Mapping[Kind, str]] = {
@@ -38,10 +38,12 @@ def explained(found: list[Problem], figures: Figures) -> list[Problem]:
     # A long run alone holds nobody up.
     if figures.among is not None or all(each.kind == "slow_run" for each in held_up):
         return found
-    waits, causes = server_waits.read_server_waits(Database(figures.using), figures.capacity), {}
-    for each in held_up if waits else ():
-        queue, cause = (each.wait.queue, each.wait.cause) if each.wait else (None, None)
-        if wait := server_waits.in_the_way(waits, figures.capacity, queue, cause):
+    database = Database(figures.using)
+    waits, causes = server_waits.read_server_waits(database, figures.capacity), {}
+    for each in held_up:
+        due = each.wait
+        held = Held(due.scope_key, due.queue, due.cause, due.since) if due else Held()
+        if wait := server_waits.in_the_way(waits, held, figures.capacity, database):
             causes[each] = wait
     if causes:
         causes |= {each: next(iter(causes.values())) for each in held_up if each.kind == "slow_run"}

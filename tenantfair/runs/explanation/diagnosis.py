@@ -274,14 +274,15 @@ def _with_obstacle(why: Explanation, capacity: Capacity, database: Database) -> 
 
 
 def _with_server_wait(why: Explanation, capacity: Capacity, database: Database) -> Explanation:
-    """Add the lock, the standby or the full server that holds up the workers or their runs."""
+    """Add the lock, the standby, the full server or the full disk that holds up the workers or their runs."""
     if why.reason in {*NOT_DUE, "paused", "rate_limited"} - {"running"} or why.is_read_only:
         return why
     cause: str = why.reason
     if cause == "behind_own_runs":
         cause = capacity.cause(why.queue, why.tenant_id or TENANTLESS_SCOPE)
     waits = server_waits.read_server_waits(database, capacity)
-    if not (wait := server_waits.in_the_way(waits, capacity, why.queue, cause)):
+    held = server_waits.Held(why.tenant_id or TENANTLESS_SCOPE, why.queue, cause, why.due_at)
+    if not (wait := server_waits.in_the_way(waits, held, capacity, database)):
         return why
     return replace(
         why, waits_for=wait.waits_for, waiting_sessions=wait.sessions, lock_holder=wait.holder or None

@@ -1,13 +1,14 @@
-"""Finds out from the server's sessions whether work waits for a lock, a standby or a connection."""
+"""Finds out whether work waits for a lock, a standby, a connection or disk space."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
-from django.db import ProgrammingError, connections
+from django.db import DatabaseError, ProgrammingError, connections, transaction
+from django.db.models.functions import Now
 from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
@@ -15,10 +16,14 @@ from django.utils.translation import ngettext
 from tenantfair.core.display import printable
 from tenantfair.core.reasons import WaitsFor
 from tenantfair.db import Database, sqlstates
+from tenantfair.models import Run
 from tenantfair.runs.explanation.capacity import Capacity
+from tenantfair.runs.states import IS_CLAIMED
 
 # Shorter waits are usual. PostgreSQL's own log_lock_waits draws the same line.
 _LONG_WAIT: Final = timedelta(seconds=1)
+# The disk is tested by a write, so only once nothing has moved for this long.
+_STANDSTILL: Final = timedelta(seconds=10)
 
 
 class ServerWait(NamedTuple):
@@ -59,30 +64,61 @@ def read_server_waits(database: Database, capacity: Capacity | None = None) -> l
     )
 
 
+class Held(NamedTuple):
+    """Work that does not start: its tenant and queue, the apparent cause, and since when it is due."""
+
+    scope_key: str | None = None
+    queue: str | None = None
+    cause: str | None = None
+    since: datetime | None = None
+
+
 def in_the_way(
-    waits: Sequence[ServerWait], capacity: Capacity, queue: str | None, cause: str | None
+    waits: Sequence[ServerWait], held: Held, capacity: Capacity, database: Database
 ) -> ServerWait | None:
-    """Return the wait that explains why a run of `queue` is held back for `cause`, if one does.
+    """Return the wait that explains why work is held back, if one does.
 
     A task's session cannot be told from a web request's. So a lock counts only if several sessions wait for
     it, and more than half of the threads that the run waits for.
     """
     full = next((each for each in waits if each.waits_for == "connection"), None)
-    if cause == "running":
+    if held.cause == "running":
         return full
-    workers = capacity.serving(queue)
-    if cause in {"workers_full", "at_cap"}:
+    workers = capacity.serving(held.queue)
+    if held.cause in {"workers_full", "at_cap"}:
         threads = sum(each.busy for each in workers)
     else:
-        threads, full = sum(each.threads for each in workers) if cause == "awaiting_turn" else 0, None
+        threads, full = sum(each.threads for each in workers) if held.cause == "awaiting_turn" else 0, None
+    if held.cause == "at_cap" and waits:
+        own = Run.objects.using(database.alias).filter(IS_CLAIMED, scope_key=held.scope_key)
+        threads = own[:threads].count() or threads
     least = max(threads // 2 + 1, 2) if threads else math.inf
-    return next((each for each in waits if each.blocks_workers or each.sessions >= least), full)
+    found = next((each for each in waits if each.blocks_workers or each.sessions >= least), full)
+    return found or (ServerWait("disk") if _lacks_space(held, database) else None)
+
+
+def _lacks_space(held: Held, database: Database) -> bool:
+    """Return whether workers leave threads free because the disk is full. Their reports still fit."""
+    if held.cause != "awaiting_turn" or held.since is None or database.now() - held.since < _STANDSTILL:
+        return False
+    if Run.objects.using(database.alias).filter(finished_at__gt=Now() - _STANDSTILL).exists():
+        return False
+    try:
+        with transaction.atomic(using=database.alias):
+            database.execute("needs_disk_space")
+            transaction.set_rollback(True, using=database.alias)
+    except DatabaseError as error:
+        # A role that may not create temporary tables cannot find out.
+        return sqlstates.sqlstate(error) == sqlstates.DISK_FULL
+    return False
 
 
 def sentence(waits_for: WaitsFor, sessions: int) -> str:
     """Return what the sessions wait for, in the active language."""
     if waits_for == "standby":
         return _("Commits wait for a synchronous standby.")
+    if waits_for == "disk":
+        return _("The database's disk is full, so workers claim nothing.")
     if waits_for == "connection":
         return _("The database server is full, so tasks that need a connection wait for one.")
     text = ngettext(
@@ -95,6 +131,8 @@ def advice(waits_for: WaitsFor) -> str:
     """Return what ends the wait, in the active language."""
     if waits_for == "standby":
         return _("Bring the standby back. Workers then go on by themselves.")
+    if waits_for == "disk":
+        return _("Free some space, or enlarge the disk. Workers then go on by themselves.")
     if waits_for == "connection":
         return _("Raise its limit on connections, or run fewer threads. Tasks then go on by themselves.")
     return _("Let the session that holds the lock finish, or end it. Work then goes on by itself.")

@@ -4,7 +4,7 @@
 -- Without pg_read_all_stats, another role's session has no state and no age, and its wait for a standby is hidden.
 WITH RECURSIVE
 own_session AS MATERIALIZED (
-    SELECT pid, state, wait_event_type, wait_event, query_start FROM pg_stat_activity
+    SELECT pid, state, wait_event_type, wait_event, query_start, xact_start FROM pg_stat_activity
     WHERE datname = current_database() OR datname = ANY (%(databases)s::name[])
 ),
 waiter AS MATERIALIZED (
@@ -43,7 +43,8 @@ root AS (
 SELECT sessions, holder, blocks_workers
 FROM (
     SELECT count(*), '', true, NULL::timestamptz FROM own_session
-    WHERE wait_event = 'SyncRep' AND clock_timestamp() - query_start >= %(age)s
+    -- A statement can commit often. PostgreSQL reads the wait anew, but the rest only once in a transaction.
+    WHERE wait_event = 'SyncRep' AND state = 'active' AND now() - greatest(query_start, xact_start) >= %(age)s
     HAVING count(*) > 0
     UNION ALL
     SELECT

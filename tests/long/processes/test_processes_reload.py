@@ -150,3 +150,14 @@ def test_a_worker_that_starts_before_migrate_works_after_it(stage):
     assert stage.manage("migrate").returncode == 0
 
     stage.until_completed(*stage.enqueue("quick"))
+
+
+@pytest.mark.parametrize("is_split", [False, True])
+def test_a_drain_in_the_admin_ends_the_command(make_stage, is_split) -> None:
+    stage = make_stage(RESERVE_PROCESS=is_split)
+    worker = stage.start_worker("--reload")
+    drain = "UPDATE tenantfair_workerstatus SET drain_requested_at = now() RETURNING id"
+
+    until(lambda: stage.query(drain), "the worker has reported")
+
+    assert worker.exit_code() == 0

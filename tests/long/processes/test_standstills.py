@@ -3,6 +3,8 @@
 import json
 import re
 import signal
+from datetime import timedelta
+from importlib.resources import files
 
 import pytest
 
@@ -25,7 +27,9 @@ BLOCKED = "SELECT pid FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND d
     ],
 )
 def test_a_standstill_and_a_cut_off_are_logged_with_the_line_of_each_task(make_stage, options, tasks):
-    stage = make_stage(CELERY={"APP": f"{MODULE}.app"}, RESERVE=0, LEASE_SECONDS=60)
+    stage = make_stage(
+        CELERY={"APP": f"{MODULE}.app"}, DEFAULT_MAX_ACTIVE_RUNS=10, RESERVE=0, LEASE_SECONDS=60
+    )
     stage.settings = "tests.long.processes.impatient"
     ids = [stage.enqueue(f"hanging_tasks.{task}", "secret")[0] for task in tasks if task != "mail"]
     if "mail" in tasks:
@@ -83,7 +87,7 @@ def until_all_say(stage, words, *kinds):
 
 
 def test_a_migration_that_waits_behind_a_long_transaction_is_traced_to_that(make_stage):
-    stage = make_stage(RESERVE=0, LEASE_SECONDS=60)
+    stage = make_stage(DEFAULT_MAX_ACTIVE_RUNS=10, RESERVE=0, LEASE_SECONDS=60)
     stage.query("CREATE TABLE orders ()")
     stage.start_worker()
     with stage.connect(application_name="report") as report, stage.connect() as migration:
@@ -143,3 +147,41 @@ def test_a_lost_standby_is_blamed_and_no_worker_or_tenant(make_stage):
     assert explained.stdout.startswith(f"{cause} Bring the standby back.")
     assert "commits wait for a synchronous standby" in examined.stdout
     stage.until_completed(due)
+
+
+def test_a_wait_for_the_standby_is_as_old_as_its_commit_and_not_as_its_statement(make_stage):
+    """One statement of a backfill commits often, and so is always waiting for a distant standby."""
+    stage = make_stage()
+    server_waits = files("tenantfair").joinpath("sql/explain/server_waits.sql").read_text()
+    backfill = """DO $$ BEGIN
+        SET LOCAL synchronous_commit = local; PERFORM pg_advisory_xact_lock(7); COMMIT;
+        WHILE NOT pg_try_advisory_xact_lock(8) LOOP
+            PERFORM pg_logical_emit_message(true, 'part', ''); COMMIT;
+        END LOOP;
+    END $$"""
+    ages = "SELECT now() - query_start FROM pg_stat_activity WHERE pid = %s AND wait_event = %s"
+
+    with stage.connect() as reader, stage.connect() as writer:
+        pid = writer.info.backend_pid
+
+        def age(wait):
+            return (reader.execute(ages, [pid, wait]).fetchone() or [timedelta(0)])[0]
+
+        def blamed(least):
+            return reader.execute(server_waits, {"databases": [], "age": least}).fetchall()
+
+        reader.execute("SELECT pg_advisory_lock(7), pg_advisory_lock(8)")
+        reader.execute("ALTER SYSTEM SET synchronous_standby_names = 'nobody'")
+        reader.execute("SELECT pg_reload_conf()")
+        try:
+            done = in_background(writer.execute, backfill)
+            until(lambda: age("advisory"), "the statement has begun")
+            reader.execute("SELECT pg_advisory_unlock(7)")
+            until(lambda: age("SyncRep"), "a later commit of it waits")
+
+            with reader.transaction():
+                assert (blamed(age("SyncRep")), len(blamed(timedelta(0)))) == ([], 1)
+        finally:
+            reader.execute("ALTER SYSTEM RESET synchronous_standby_names")
+            reader.execute("SELECT pg_reload_conf(), pg_advisory_unlock_all()")
+        done.result(60)

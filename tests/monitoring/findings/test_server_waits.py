@@ -204,3 +204,38 @@ def test_a_role_gets_what_it_may_see(may_list_locks):
         transaction.set_rollback(True)
 
     assert holders == {f"pid {pid}, application 'migrate'" if may_list_locks else ""}
+
+
+def test_at_a_cap_a_lock_that_holds_the_tenants_runs_is_named_beside_other_busy_threads(admin_client):
+    Run.objects.exclude(tenant_id="acme").delete()
+    policy.put_override("acme", 4)
+    add_runs("globex", 10, "claimed", claimed_at=ago(-3600), last_attempted_at=ago(0))
+    WorkerStatus.objects.update(threads=20, busy=14)
+    Run.objects.filter(claim_token=None).update(wake_at=ago(7200))
+
+    with held_lock(ADVISORY, *[ADVISORY] * 4):
+        found = [each.message for each in findings.find(monitoring.read())]
+        alert = admin_client.get(DASHBOARD_URL).context["alerts"][0]
+        explained = str(runs.explain_tenant("acme"))
+
+    for text in [found[0], " ".join(alert), explained]:
+        assert "4 database sessions wait for a lock." in text
+        assert "Raise" not in text
+
+
+def test_all_name_a_full_disk(admin_client):
+    def refuse_space(execute, sql, params, many, context):
+        if "tenantfair_disk_probe" in sql:
+            sql = "DO $$ BEGIN RAISE disk_full; END $$"
+        return execute(sql, params, many, context)
+
+    Run.objects.exclude(claim_token=None).delete()
+    WorkerStatus.objects.update(busy=0)
+    assert causes()[1] is None
+
+    with connection.execute_wrapper(refuse_space):
+        (alert,) = admin_client.get(DASHBOARD_URL).context["alerts"]
+        texts = [*health().splitlines(), " ".join(alert), str(runs.explain_tenant("globex"))]
+
+    for text in texts:
+        assert "The database's disk is full" in text

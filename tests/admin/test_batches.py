@@ -283,3 +283,14 @@ def test_one_request_changes_a_bounded_number_of_runs_and_can_be_repeated(staff,
 
     act(staff, "cancel_batches", *chosen, post="yes")
     assert Run.objects.filter(status="cancelled").count() == 4
+
+
+def test_the_search_finds_the_digits_that_the_list_shows(staff):
+    wanted, _other = batch_of({}), batch_of({})
+
+    assert listed(staff, f"{LIST}?q={wanted.hex[-8:]}") == [wanted]
+
+
+@pytest.mark.parametrize(("member", "is_offered"), [({}, False), (FAILED, True), (POISONED, True)])
+def test_a_retry_is_offered_only_if_a_member_can_be_retried(staff, member, is_offered):
+    assert ("retry_batches" in staff.get(batch_url(batch_of({}, member))).text) == is_offered

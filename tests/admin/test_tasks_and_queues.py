@@ -269,3 +269,16 @@ def test_a_tenants_cap_does_not_read_as_the_queues(admin_client, tenant_cap, que
     text = page_of(admin_client.get("/admin/tenantfair/queue/")).text
 
     assert ("at its cap" if queue_cap == 1 else "a tenant is at a cap") in text
+
+
+def test_newer_cancels_hide_no_failed_run(admin_client, monkeypatch):
+    monkeypatch.setattr(breakdown, "WINDOW", 10)
+    for _ in range(3):
+        ended("failed", 1)
+    flood(
+        20, task_path="shop.slow", status="cancelled", wake_at=None, finished_at=LONG_AGO + timedelta(days=1)
+    )
+
+    row = table(admin_client.get(TASKS))["shop.slow"]
+
+    assert (row["failed"], row["completed"]) == ("3", "0+")

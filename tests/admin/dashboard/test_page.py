@@ -26,7 +26,7 @@ from tests.support.admin_pages import (
     person,
 )
 from tests.support.db.threads import in_django_thread
-from tests.support.factories import policy_in_force, run_in, worker_status
+from tests.support.factories import claim, policy_in_force, run_in, worker_status
 from tests.support.monitoring.figures import add_runs, were_due
 
 pytestmark = pytest.mark.django_db
@@ -485,3 +485,13 @@ def test_a_backlog_that_only_snoozes_is_not_said_to_drain(admin_client, snoozing
     were_due([30, 20, 10])
 
     assert ("drains in about" in page_of(admin_client.get(DASHBOARD_URL)).text) == (not snoozing)
+
+
+def test_a_backlog_behind_a_rate_is_not_said_to_drain_as_fast_as_its_burst(admin_client):
+    worker_status(busy=4, seen_at=ago(seconds=-3600))
+    policy.configure("acme", rate="1/h", burst=1)
+    add_runs("acme", 4, wake_at=ago(seconds=5))
+    assert len(claim(4).leases) == 1
+    were_due([30, 20, 10])
+
+    assert "drains in about" not in page_of(admin_client.get(DASHBOARD_URL)).text

@@ -104,3 +104,13 @@ def test_limited_staff_continue_the_removal_of_a_tenant_without_limits(operator)
     runs.cancel(run.run_id)
     operator.post(ACME)
     assert not tenants()
+
+
+@pytest.mark.parametrize("named", ["acme", "globex"])
+def test_it_says_if_an_entry_of_the_settings_can_create_the_tenant_again(operator, settings, named):
+    entry = {"task": "tests.support.tasks.echo", "every": 60, "tenant": named}
+    settings.TENANTFAIR = settings.TENANTFAIR | {"PERIODIC": {"nightly": entry}}
+
+    run_in("queued")
+
+    assert ("PERIODIC can create it" in operator.get(ACME).text) == (named == "acme")

@@ -37,12 +37,12 @@ def manual(tmp_path_factory):
     return folder
 
 
-def upgraded(manual, page):
+def upgraded(manual, page, within=None):
     for block in blocks(page):
         text = block.text
         for _, old, new in UPGRADE_STEPS:
             text = text.replace(old, new)
-        if block.is_run:
+        if block.is_run and (within is None or block.text in within):
             yield replace(block, page=ROOT / page.relative_to(manual), text=text)
 
 
@@ -72,11 +72,10 @@ def test_the_examples_of_each_page_work(manual, monkeypatch):
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize(("page", "database"), [("README.md", "shop"), ("docs/tutorial.md", "fairshop")])
 def test_the_quick_start_and_the_tutorial_work(manual, tmp_path, page, database):
-    text = section(manual / page, "Quick start") if page == "README.md" else (manual / page).read_text()
-    steps = [block for block in upgraded(manual, manual / page) if block.text in text]
+    within = section(manual / page, "Quick start") if page == "README.md" else None
 
     with reading(tmp_path, database, ROOT) as reader:
-        for block in steps:
+        for block in upgraded(manual, manual / page, within):
             reader.follow(block)
 
         assert reader.interrupt() == 0

@@ -29,7 +29,7 @@ MUTANTS = (
         "cancel-grace",
         "Only a cancelled run gets the grace, and not one that starts again elsewhere.",
         PythonFunction("tenantfair.worker.lost_leases.mark", "held.lease.run_id not in others", "True"),
-        "worker/test_lost_leases.py::test_there_is_no_grace_for_a_run_that_starts_again_or_without_the_setting[1h-interrupt]",
+        "worker/test_lost_leases.py::test_there_is_no_grace_for_a_run_that_starts_again",
     ),
     Mutant(
         "cancel-reserve",

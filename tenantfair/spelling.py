@@ -11,11 +11,11 @@ from tenantfair.quantities import shown
 _LONGEST_LIST: Final = 12
 
 
-def suggestion(name: object, known: Collection[str]) -> str:
+def suggestion(name: object, known: Collection[str], likeness: float = 0.75) -> str:
     """Return a sentence with the names that are nearest to `name`, or else with all, if they are few."""
     typed, names = str(name)[:100].lower(), {each.lower(): each for each in known}
     # After the nearest spelling, a name that was cut short: TIMEOUT for DEFAULT_TIMEOUT.
-    near = get_close_matches(typed, names, n=1, cutoff=0.75) or [
+    near = get_close_matches(typed, names, n=1, cutoff=likeness) or [
         each for each in names if len(typed) > 2 and typed in each
     ]
     if near:
@@ -39,8 +39,9 @@ def misspelt_keys(keys: Iterable[object], known: Collection[str]) -> str:
 def without_effect(setting: str, keys: Iterable[object], known: Collection[str]) -> list[str]:
     """Return a warning for each of the `keys` of a setting that is not known."""
     unknown = (key for key in keys if key not in known)
+    # Such a key is no typo, so a vague likeness would mislead.
     return [
-        f"{setting}[{shown(key)}] is not a key, and has no effect. {suggestion(key, known)}"
+        f"{setting}[{shown(key)}] is not a key, and has no effect. {suggestion(key, known, likeness=0.8)}"
         for key in unknown
     ]
 

@@ -175,6 +175,7 @@ def test_a_key_with_two_wrong_letters_is_a_typo(key, data):
     [
         ("BURST", "Did you mean 'DEFAULT_BURST'?"),
         ("CONCURRENCY_MAX", "Did you mean 'CONCURRENCY'?"),
+        ("DEFAULTS", "See the settings reference."),
         ("COLOUR", "See the settings reference."),
         (7, "See the settings reference."),
     ],

@@ -19,6 +19,7 @@ from tenantfair.core import payloads
 from tenantfair.core.values import supports_priorities
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import DatabasesUnavailable, InvalidTenant, RunExists, RunNotFound
+from tenantfair.execution.leftovers.schemas import for_job
 from tenantfair.execution.sessions.other_connections import on_other_connections
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
@@ -86,7 +87,7 @@ def _insert_at_once(message: Message, run: runs.NewRun) -> None:
             insert(message, run)
 
     if databases.get(alias := database_of(run)).in_transaction:
-        on_other_connections(commit)
+        on_other_connections(for_job(commit))
     else:
         insert(message, run)
 

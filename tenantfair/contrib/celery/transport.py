@@ -20,6 +20,7 @@ from tenantfair.contrib.celery.publishing import publish
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import BacklogFull
 from tenantfair.execution.isolation import has_running_loop
+from tenantfair.execution.leftovers.schemas import for_job
 from tenantfair.execution.sessions.other_connections import on_other_connections
 from tenantfair.execution.sessions.pools import pooled_aliases
 from tenantfair.execution.sessions.transactions import close_broken
@@ -224,7 +225,7 @@ def from_any_thread(function: Callable[[], T]) -> T:
     if has_running_loop():
         before = current.is_for_loop.set(True)
         try:
-            return on_other_connections(function)
+            return on_other_connections(for_job(function))
         finally:
             current.is_for_loop.reset(before)
     if current.attempt.get() is not None:  # the worker takes a task's connections back

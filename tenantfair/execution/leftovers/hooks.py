@@ -33,6 +33,7 @@ from tenantfair.execution.leftovers import owners, processes, schemas, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
 from tenantfair.execution.sessions.task import running
 from tenantfair.runs.attempts.progress import current_meter, with_current_meter
+from tenantfair.tenants import run_scope
 
 # The position of `env` among the arguments of `Popen`.
 _ENV_POSITION: Final = 10
@@ -183,7 +184,7 @@ def keeping_schema() -> Iterator[None]:
         yield
         return
     schemas.separate_blocks()
-    with _hooks, followed_by_loops(connection):
+    with _hooks, followed_by_loops(connection), schemas.lent_by(current_meter() if run_scope() else None):
         yield
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from copy import copy
 from functools import cache, partialmethod
 from pkgutil import resolve_name
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, TypeVar
 
 from django.apps import apps
 
@@ -18,13 +19,33 @@ from tenantfair.exceptions import InvalidTenant
 from tenantfair.execution.isolation import has_running_loop
 from tenantfair.runs.attempts.progress import Meter, current_meter
 
-# The attempt whose schema this thread has inherited. It may have ended.
-_lender: Final[ContextVar[Meter | None]] = ContextVar("tenantfair_lender", default=None)
+T = TypeVar("T")
 
 
-def for_job(job: Callable[..., Any]) -> Callable[..., Any]:
+class _Loan(NamedTuple):
+    """The attempt whose schema a thread or a coroutine has inherited. It may have ended."""
+
+    meter: Meter
+    is_in_use: Callable[[], bool]  # false while the borrower names a schema itself
+
+
+_loan: Final[ContextVar[_Loan | None]] = ContextVar("tenantfair_loan", default=None)
+
+
+@contextmanager
+def lent_by(meter: Meter | None, is_in_use: Callable[[], bool] = lambda: True) -> Iterator[None]:
+    """Let what the block starts know the attempt after its end, as a kept `asyncio.Runner` must."""
+    before = _loan.set(None if meter is None else _Loan(meter, is_in_use))
+    try:
+        yield
+    finally:
+        _loan.reset(before)
+
+
+def for_job(job: Callable[..., T]) -> Callable[..., T]:
     """Return a pool's job that works in the schema of the task that submits it."""
-    return for_thread(job) if current_meter() is None else with_current_schema(job)
+    is_named = (loan := _loan.get()) is not None and not loan.is_in_use()
+    return with_current_schema(job) if current_meter() or is_named else for_thread(job)
 
 
 def for_thread(run: Callable[..., Any]) -> Callable[..., Any]:
@@ -32,8 +53,10 @@ def for_thread(run: Callable[..., Any]) -> Callable[..., Any]:
 
     Afterwards its thread may serve other tenants, as that of a pool does.
     """
-    meter = current_meter() or _lender.get()
-    if meter is None or (caller := tenant_connection()) is None or caller.schema_name == public_schema():
+    loan, running = _loan.get(), current_meter()
+    if (meter := running or (loan and loan.meter)) is None or (caller := tenant_connection()) is None:
+        return run
+    if caller.schema_name == public_schema() and (running or not (loan and loan.is_in_use())):
         return run
 
     def borrow(*args: Any, **kwargs: Any) -> Any:
@@ -43,17 +66,16 @@ def for_thread(run: Callable[..., Any]) -> Callable[..., Any]:
 
         def guard(execute: Callable[..., Any], *query: Any) -> Any:
             if connection.tenant is inherited and meter.claim_token is None:
-                raise InvalidTenant("the task that started this thread has ended: use schema_context()")
+                raise InvalidTenant("the task of this thread or loop has ended: use schema_context()")
             return execute(*query)
 
-        before = _lender.set(meter)
         connection.execute_wrappers.append(guard)
         try:
-            return run(*args, **kwargs)
+            with lent_by(meter, lambda: connection.tenant is inherited):
+                return run(*args, **kwargs)
         finally:
             # Not by `execute_wrapper()`, which removes the last one: a receiver may have added its own.
             connection.execute_wrappers.remove(guard)
-            _lender.reset(before)
 
     return with_current_schema(borrow)
 

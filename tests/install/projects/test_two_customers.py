@@ -18,6 +18,7 @@ SCENES = {
     "in_a_thread": "own",
     "in_a_threads_loop": "own",
     "in_a_thread_that_outlives_it": "own",
+    "in_a_loop_that_outlives_it": "own",
     "on_commit_of_a_block": "other",
     "after_a_bulk_action": "own",
     "after_joining_a_batch": "own",
@@ -88,7 +89,7 @@ FILES = {
         from customers.models import Customer
         from notes.models import Note
         from tenantfair import runs, task
-        from tenantfair.compat import signals
+        from tenantfair.compat import InvalidTask, signals
         from tenantfair.exceptions import BatchNotFound, InvalidTenant
         from tenantfair.models import Batch
         from tenantfair.signals import runs_cancelled
@@ -211,6 +212,7 @@ FILES = {
                     in_thread(refused, InvalidTenant, write, "too late")
                     with tenant_context(customer):
                         write(text)
+                        asyncio.run(awrite(text))
                 finally:
                     (MARKS / f"done {me}").touch()
 
@@ -220,6 +222,23 @@ FILES = {
         def wake_the_thread(me):
             (MARKS / f"ended {me}").touch()
             wait_for(f"done {me}")
+
+        def in_a_loop_that_outlives_it(text, me):
+            async def send():
+                celery_later.delay("too late")
+
+            def reuse():
+                wait_for(f"ended loop {me}")
+                try:
+                    refused(InvalidTenant, runner.run, awrite("too late"))
+                    refused(InvalidTask, runner.run, later.aenqueue("too late"))
+                    refused(InvalidTenant, runner.run, send())
+                    runner.run(sync_to_async(schema_context(me)(write))(text))
+                finally:
+                    (MARKS / f"done loop {me}").touch()
+
+            (runner := asyncio.Runner(loop_factory=asyncio.new_event_loop)).run(Note.objects.acount())
+            threading.Thread(target=reuse).start()
 
         def on_commit_of_a_block(text, me):
             with transaction.atomic(), tenant(OTHER[me]):
@@ -231,7 +250,7 @@ FILES = {
             write(text)
 
         def after_joining_a_batch(text, me):
-            batch = Batch.objects.get(scope_key=OTHER[me])
+            batch = Batch.objects.filter(scope_key=OTHER[me]).first()
             refused(BatchNotFound, runs.enqueue_many, [runs.NewRun.of(later, text)], batch_id=batch.pk)
             write(text)
 
@@ -340,8 +359,9 @@ def send(text):
         async_to_sync(async_view)(text)
     elif scene.startswith("celery"):
         jobs.play_celery.delay(text)
-    elif scene == "in_a_thread_that_outlives_it":
-        runs.enqueue_batch([runs.NewRun.of(jobs.play, text)], then=[runs.NewRun.of(jobs.wake_the_thread, me)])
+    elif scene.endswith("that_outlives_it"):
+        wake = runs.NewRun.of(jobs.wake_the_thread, f"loop {me}" if "loop" in scene else me)
+        runs.enqueue_batch([runs.NewRun.of(jobs.play, text)], then=[wake])
     else:
         (jobs.play_coroutine if scene == "in_a_coroutine" else jobs.play).enqueue(text)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import nullcontext
 from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -460,6 +461,11 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
         super().delete_queryset(request, queryset)
         for row in rows:
             record_change(row, None)
+
+    def changelist_view(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
+        # With `list_editable`, Django validates the rows before it opens its transaction.
+        with transaction.atomic(current_alias()) if "_save" in request.POST else nullcontext():
+            return super().changelist_view(request, *args, **kwargs)
 
     def change_view(self, request: HttpRequest, object_id: str, *args: Any, **kwargs: Any) -> HttpResponse:
         """Show what was typed for a row that has been deleted, in the form that adds it again."""

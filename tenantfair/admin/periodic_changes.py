@@ -56,7 +56,7 @@ def guarded(form: Any) -> Any:
 
         def _require_unchanged(self) -> None:
             shown = self.cleaned_data[VERSION_FIELD]
-            if self.stored is None and shown is None:
+            if self.stored is None and (shown is None or "_saveasnew" in self.data):
                 return
             if self.stored is None or not (rows := locked([self.stored.pk])):
                 self.data = copy(self.data)

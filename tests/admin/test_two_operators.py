@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import pytest
+from django.contrib import admin
 
 from tenantfair import claim, policy, runs
 from tenantfair.models import Partition, PeriodicTask
@@ -98,6 +99,27 @@ def test_a_periodic_task_that_was_deleted_meanwhile_keeps_what_was_typed(ada, bo
     assert "deleted in the meantime" in refused.text
     assert "[31, 42]" in refused.text
     assert not PeriodicTask.objects.exists()
+
+
+def test_a_list_with_editable_columns_saves_unless_a_row_was_changed_meanwhile(ada, bob, monkeypatch):
+    monkeypatch.setattr(admin.site.get_model_admin(PeriodicTask), "list_editable", ["enabled"])
+    row = PeriodicTask.objects.create(**SCHEDULE, args=[1, 2])
+    shown = page_of(bob.get(PERIODIC)).fields | {"_save": "1"}
+
+    ada.post(PERIODIC, shown | {"form-0-enabled": []})
+    refused = bob.post(PERIODIC, shown | {"form-0-enabled": "on"})
+
+    assert "it is now enabled: no" in refused.text
+    row.refresh_from_db()
+    assert not row.enabled
+
+
+def test_a_periodic_task_can_be_saved_as_a_new_one(ada):
+    url = f"{PERIODIC}{PeriodicTask.objects.create(**SCHEDULE, args=[1, 2]).pk}/change/"
+
+    ada.post(url, SCHEDULE | versions_at(ada, url) | {"name": "copy", "args": "[3, 4]", "_saveasnew": "1"})
+
+    assert dict(PeriodicTask.objects.values_list("name", "args")) == {"sum": [1, 2], "copy": [3, 4]}
 
 
 def test_a_queues_rate_does_not_remove_a_cap_that_was_set_meanwhile(ada, bob):

@@ -184,6 +184,14 @@ def test_a_laptop_shows_every_column_beside_a_long_id_or_name(page, site, path, 
     assert page.locator(".results").evaluate("box => box.scrollWidth - box.clientWidth") == 0
 
 
+def test_a_small_laptop_shows_every_column_of_the_batches(page, site):
+    page.set_viewport_size({"width": 1280, "height": 800})
+    page.goto(site.url("batch/"))
+    page.locator("#result_list time").last.evaluate("time => time.textContent = '54 min 59 s ago'")
+
+    assert page.locator(".results").evaluate("box => box.scrollWidth - box.clientWidth") == 0
+
+
 def test_a_laptop_shows_a_whole_name_in_the_list_of_runs(page, site):
     page.set_viewport_size({"width": 1366, "height": 768})
     page.goto(site.url("run/?state=failed_or_poisoned"))

@@ -81,7 +81,10 @@ def test_everything_that_was_stored_reads_the_same_after_the_upgrade(old, new, a
     with scratch_domain("tf_fresh") as fresh:
         assert objects(alias) == objects(fresh)
     assert [schema.problems(each) for each in aliases.values()] == [[], []]
-    assert without_additions(row_counts(alias), released_counts) == released_counts
+    counts = row_counts(alias)
+    if release == "0.2.0":  # it had no roster, so the last migration wakes every tenant
+        assert counts.pop("tenantfair_nudge") > released_counts.pop("tenantfair_nudge")
+    assert without_additions(counts, released_counts) == released_counts
     assert without_additions(new("read_back"), released) == released
     # No worker serves the due runs, so the test's own duration must not count as a stall.
     assert new("grave_findings", time.monotonic() - began) == []

@@ -90,7 +90,9 @@ def _serve(server_url: str, port: int, noisy: int, flood: int) -> None:
             )
             while True:
                 # A worker that is drained in the admin exits with 0, and the site goes on without it.
-                pause(0.5, web, traffic, *(each for each in (worker, slow) if not each.has_finished))
+                pause(0.5, web, traffic)
+                for each in (worker, slow):
+                    each.check(may_finish=True)
 
 
 def _free(port: int) -> int:

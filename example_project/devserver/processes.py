@@ -88,15 +88,10 @@ class Child:
     def pid(self) -> int:
         return self._process.pid
 
-    @property
-    def has_finished(self) -> bool:
-        """Whether it has ended with code 0."""
-        return self._process.poll() == 0
-
-    def check(self) -> None:
-        """`ChildFailed` when it has ended."""
+    def check(self, *, may_finish: bool = False) -> None:
+        """`ChildFailed` when it has ended, unless it `may_finish` and its code is 0."""
         code = self._process.poll()
-        if code is not None:
+        if code or (code == 0 and not may_finish):
             raise self._failure(f"ended with code {code}")
 
     def wait(self, seconds: float | None = None) -> None:

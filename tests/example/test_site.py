@@ -6,12 +6,16 @@ import re
 import signal
 import subprocess
 import sys
+from contextlib import nullcontext
+from io import BytesIO
 from pathlib import Path
 from urllib.request import urlopen
 
 import psycopg
 import pytest
 from django.db import connection
+
+from example_project.devserver.processes import Child, ChildFailed
 
 pytestmark = pytest.mark.slow
 
@@ -73,3 +77,14 @@ def test_the_site_serves_its_pages_until_it_is_stopped() -> None:
 
     assert site.returncode == 0
     assert "Stopped" in rest
+
+
+@pytest.mark.parametrize(
+    ("code", "may_finish", "fails"), [(0, True, False), (0, False, True), (75, True, True)]
+)
+def test_only_a_drained_worker_may_end_beside_the_site(code: int, may_finish: bool, fails: bool) -> None:
+    process = subprocess.Popen([sys.executable, "-c", f"raise SystemExit({code})"])
+    process.wait()
+
+    with pytest.raises(ChildFailed) if fails else nullcontext():
+        Child("worker", process, BytesIO(), BytesIO()).check(may_finish=may_finish)

@@ -15,6 +15,7 @@ from django import forms
 from django.conf import settings
 from django.contrib import admin, messages
 from django.contrib.admin.actions import delete_selected
+from django.contrib.admin.options import IS_POPUP_VAR
 from django.contrib.admin.utils import unquote
 from django.contrib.auth import get_permission_codename
 from django.core.exceptions import PermissionDenied, ValidationError
@@ -512,6 +513,7 @@ class PeriodicTaskAdminMixin(BoundedAdminMixin[PeriodicTask]):
             request,
             action="delete_selected",
             post_url=url,
+            is_popup=IS_POPUP_VAR in request.GET,
             title=_("Delete periodic tasks"),
             question=_("Delete these? Their runs stay."),
             explanation=", ".join(f"{name}: {count}" for name, count in counts.items()),

@@ -122,6 +122,15 @@ def test_a_periodic_task_can_be_saved_as_a_new_one(ada):
     assert dict(PeriodicTask.objects.values_list("name", "args")) == {"sum": [1, 2], "copy": [3, 4]}
 
 
+def test_a_deletion_in_a_popup_closes_it(ada):
+    url = f"{PERIODIC}{PeriodicTask.objects.create(**SCHEDULE).pk}/delete/?_popup=1"
+
+    answer = ada.post(url, page_of(ada.get(url)).fields)
+
+    assert b"data-popup-response" in answer.content
+    assert not PeriodicTask.objects.exists()
+
+
 def test_a_queues_rate_does_not_remove_a_cap_that_was_set_meanwhile(ada, bob):
     url = "/admin/tenantfair/queue/?limit=llm"
     shown = versions_at(bob, url)

@@ -15,6 +15,7 @@ from django.utils.translation import ngettext
 
 from tenantfair.core.display import printable
 from tenantfair.core.reasons import WaitsFor
+from tenantfair.core.values import moment
 from tenantfair.db import Database, sqlstates
 from tenantfair.models import Run
 from tenantfair.runs.explanation.capacity import Capacity
@@ -99,7 +100,9 @@ def in_the_way(
 
 def _lacks_space(held: Held, database: Database) -> bool:
     """Return whether workers leave threads free because the disk is full. Their reports still fit."""
-    if held.cause != "awaiting_turn" or held.since is None or database.now() - held.since < _STANDSTILL:
+    if held.cause != "awaiting_turn" or held.since is None:
+        return False
+    if database.now() - moment(held.since, what="since") < _STANDSTILL:  # naive without USE_TZ
         return False
     if Run.objects.using(database.alias).filter(finished_at__gt=Now() - _STANDSTILL).exists():
         return False

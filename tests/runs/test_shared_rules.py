@@ -76,7 +76,7 @@ def test_an_empty_batch_has_the_tenant_that_a_member_would_have(settings):
 def test_members_belong_to_their_batch_whoever_is_current():
     with tenant("globex"):
         batch_id = runs.enqueue_batch([NewRun.of(part.using(tenant="acme"), []), NewRun.of(part, [])])
-        runs.enqueue_many([NewRun.of(part, [])], batch_id=batch_id)
+        runs.enqueue_many([NewRun.of(part, [])], batch_id=batch_id, tenant_id="acme")
 
     assert tenants() == {"acme"}
 

@@ -1,5 +1,7 @@
 """The upload form."""
 
+from hashlib import sha256
+
 from django import forms
 from django.core.files.uploadedfile import UploadedFile
 
@@ -19,7 +21,7 @@ ENCODINGS = {
 
 
 class UploadForm(forms.Form):
-    """One CSV file; `cleaned_data["text"]` is its text."""
+    """One CSV file; `cleaned_data["text"]` is its text, and `"digest"` the hash of its bytes."""
 
     file = forms.FileField(
         label="Statement",
@@ -40,8 +42,10 @@ class UploadForm(forms.Form):
             return
         encoding = self.cleaned_data["encoding"] or "utf-8-sig"
         problem = f"The file is not text in {ENCODINGS[encoding]}. Choose its encoding, or save it in UTF-8."
+        content = self.cleaned_data["file"].read()
+        self.cleaned_data["digest"] = sha256(content).hexdigest()
         try:
-            self.cleaned_data["text"] = text = self.cleaned_data["file"].read().decode(encoding)
+            self.cleaned_data["text"] = text = content.decode(encoding)
         except UnicodeDecodeError as error:
             raise forms.ValidationError({"file": problem}) from error
         # PostgreSQL cannot store this character.

@@ -28,6 +28,8 @@ class Import(models.Model):
     customer = models.ForeignKey(Customer, models.CASCADE)
     file_name = models.CharField(max_length=200)
     content = models.TextField()
+    # Of the file's bytes, which give another content under another encoding.
+    digest = models.CharField(max_length=64, blank=True, editable=False)
     uploaded_at = models.DateTimeField(auto_now_add=True)
     work_id = models.UUIDField(unique=True, null=True, editable=False)
     booked_at = models.DateTimeField(null=True, blank=True)

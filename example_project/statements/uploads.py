@@ -1,6 +1,7 @@
 """Taking statements in: the file and the batch that will book it are stored together or not at all."""
 
 from django.db import transaction
+from django.db.models import Q
 
 from example_project.statements.models import Customer, Import
 from example_project.statements.tasks import LINES_PER_PART, book_part, close_import, refuse_import
@@ -10,12 +11,14 @@ from tenantfair.runs import NewRun
 
 
 @transaction.atomic
-def submit(customer: Customer, file_name: str, content: str) -> Import:
+def submit(customer: Customer, file_name: str, content: str, digest: str = "") -> Import:
     """Store one uploaded file and enqueue its booking. The same file again only books what is missing."""
     # Without the lock, the two requests of a double click would both find nothing.
     Customer.objects.select_for_update(no_key=True).get(pk=customer.pk)
-    statement = customer.import_set.filter(content=content).first()
-    statement = statement or customer.import_set.create(file_name=file_name, content=content)
+    # A file that was refused may only have been read in the wrong encoding.
+    same_bytes = Q(digest=digest) & ~Q(digest="") & (Q(problem="") | Q(transaction__isnull=False))
+    statement = customer.import_set.filter(Q(content=content) | same_bytes).first()
+    statement = statement or customer.import_set.create(file_name=file_name, content=content, digest=digest)
     book(statement)
     return statement
 

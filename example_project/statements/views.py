@@ -82,7 +82,8 @@ class Upload(FormView):
         return super().get_context_data(customer=self.customer, **kwargs)
 
     def form_valid(self, form: UploadForm) -> HttpResponse:
-        statement = submit(self.customer, form.cleaned_data["file"].name, form.cleaned_data["text"])
+        data = form.cleaned_data
+        statement = submit(self.customer, data["file"].name, data["text"], data["digest"])
         news = "is booked already" if statement.is_booked else "was taken in and will be booked soon"
         messages.success(self.request, f"{statement.file_name} {news}.")
         return redirect(self.customer)

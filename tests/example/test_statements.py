@@ -277,3 +277,12 @@ def test_a_refused_file_does_not_count_as_booked(site, customer):
     drain()
 
     assert [(each.uploaded, each.booked) for each in site.get("/").context["customers"]] == [(1, 0)]
+
+
+def test_a_file_is_booked_once_although_it_is_sent_under_two_encodings(site, customer):
+    for encoding in ("cp1252", "utf-8-sig"):
+        file = SimpleUploadedFile("march.csv", "date,text,amount\n2026-03-02,Café,1\n".encode())
+        site.post("/customers/acme/upload/", {"file": file, "encoding": encoding})
+        drain()
+
+    assert customer.import_set.get().transaction_set.count() == 1

@@ -349,7 +349,7 @@ def schema_problem() -> str | None:
     if ignoring := [alias for alias in knows if not knows[alias]]:
         return f"TASKS[{ignoring[0]!r}] would run every task in the public schema"
     if not knows and get_settings().frameworks:
-        return "without an entry of TASKS that uses tenantfair, Celery's tasks would run in the public schema"
+        return "without an entry of TASKS that uses tenantfair, the tasks would run in the public schema"
     return None
 
 

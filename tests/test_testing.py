@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from datetime import timedelta
 from typing import Any
 
@@ -92,7 +91,7 @@ class TestDrain:
         assert sorted(Run.objects.values_list("status", flat=True)) == ["completed", "failed", "running"]
 
     def test_a_retry_is_never_due_again_by_chance(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(random, "uniform", lambda low, high: low)
+        monkeypatch.setattr("tenantfair.runs.outcomes.jittered", lambda *_, **__: 0)
         run_id = enqueue(tasks.fail)
 
         assert [type(outcome) for outcome in drain()] == [Retry]

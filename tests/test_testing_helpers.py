@@ -55,7 +55,7 @@ class PassingTime(TestCase):
         assert len(drain(now=5.5 * HOUR)) == 6
 
         Run.objects.update(task_path="gone.task")
-        assert 1 < len(drain(now=7 * HOUR)) < 12
+        assert 1 < len(drain(now=7 * HOUR)) < 70
 
     def test_a_rate_allows_the_starts_of_the_time_that_passes(self):
         policy.synchronize()

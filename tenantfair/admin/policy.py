@@ -130,11 +130,13 @@ class PolicyForm(_PolicyForm):
         return cleaned
 
     def _describe(self, values: Mapping[str, Any]) -> str:
-        caps = _("default cap %(cap)s, scan budget %(budget)s") % {
-            "cap": values["max_active"] or "-",
-            "budget": values["scan_budget"],
-        }
-        return ", ".join([caps, *values_text(self, self.changed_pauses, values)])
+        texts = values_text(self, self.changed_pauses, values)
+        # A project without tenants leaves out the budget, and usually the cap.
+        if "max_active" in self.initial:
+            budget = values.get("scan_budget") or self.instance.scan_budget
+            caps = {"cap": values["max_active"] or "-", "budget": budget}
+            texts.insert(0, _("default cap %(cap)s, scan budget %(budget)s") % caps)
+        return ", ".join(texts)
 
     def changes(self) -> list[str]:
         """Return the label of each changed value, with the value before and after."""

@@ -194,10 +194,10 @@ def test_a_text_is_sent_at_most_once(project, number, exit_code, end):
     assert (project.folder / number).read_text() == "hi\n"
 
 
-def test_neither_the_retry_limit_nor_the_attempts_number_shows_a_start_that_was_stopped(project):
+def test_a_start_that_was_stopped_uses_no_retry_but_shows_in_the_attempts_number(project):
     interrupt_and_restart(project, "count_attempts.using(tenant='counting').enqueue()", 75)
 
-    assert (project.folder / "counted").read_text() == "1\n1\n"
+    assert (project.folder / "counted").read_text() == "1\n2\n"
 
 
 @pytest.mark.django_db

@@ -230,12 +230,12 @@ def test_a_flood_of_a_paused_task_is_scheduled():
 
 
 @pytest.mark.parametrize(("state", "stored"), [("due", "queued"), ("scheduled", "scheduled")])
-def test_due_and_scheduled_include_the_runs_that_await_a_retry(state, stored):
+def test_due_and_scheduled_spare_the_runs_that_await_a_retry(state, stored):
     run_in(stored, tenant_id="acme")
     run_in(stored, tenant_id="acme", failures=1)
 
     assert runs.cancel_many(tenant_id="acme", state="retrying", dry_run=True).matched == 1
-    assert runs.cancel_many(tenant_id="acme", state=state).changed == 2
+    assert runs.cancel_many(tenant_id="acme", state=state).changed == 1
 
 
 def test_a_tenant_waits(steps):

@@ -66,7 +66,7 @@ def test_a_pause_while_the_tenant_is_held_replaces_the_end(using, end):
 
 def test_an_end_that_is_given_again_on_the_source_is_copied_again():
     move(hold_only=True)
-    policy.pause("acme", using=EAST)
+    policy.resume("acme", using=EAST)
     policy.pause("acme", until=END, using="default")
 
     move()

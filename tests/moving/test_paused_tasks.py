@@ -6,7 +6,7 @@ from tenantfair import policy
 from tenantfair.testing import drain
 from tests.moving.support import BOTH, ECHO, enqueue, ids_on, move, move_until
 from tests.periodic.support import HERE, REPORT, daily
-from tests.support.admin_pages import person
+from tests.support.admin_pages import person, versions_at
 from tests.support.db.many_databases import PLACED
 from tests.support.factories import LONG_AGO
 
@@ -41,9 +41,10 @@ def test_the_admin_shows_pauses_and_runs_on_the_database_that_its_address_names(
     client = person("view_task", "change_policy", "change_periodictask")
 
     client.post("/admin/tenantfair/periodictask/run-entry/?name=a&database=default")
-    client.post(f"/admin/tenantfair/task/?database={east}", {"action": "pause", "name": REPORT})
+    on_east = f"/admin/tenantfair/task/?database={east}"
+    client.post(on_east, {"action": "pause", "name": REPORT} | versions_at(client, on_east))
 
     for alias, due, held in [("default", 2, 0), (east, 0, 1)]:
         ((row, cells),) = client.get(f"/admin/tenantfair/task/?database={alias}").context["rows"]
         counts = {str(label): str(cell) for label, cell in cells}
-        assert (row.is_paused, counts["due"], counts["scheduled"]) == (bool(held), str(due), str(held))
+        assert (row.pause.is_paused, counts["due"], counts["scheduled"]) == (bool(held), str(due), str(held))

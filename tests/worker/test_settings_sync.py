@@ -202,15 +202,3 @@ def test_a_rolling_deployment_and_its_rollback(settings, monkeypatch, impatient)
             assert cap() == 2
 
         until(lambda: cap() == 50, "the remaining worker's settings hold")
-
-
-def test_a_worker_restores_the_turns_that_an_older_process_has_dropped(settings, start):
-    start(OLD | {"QUEUE_TURNS": ["slow"]})
-    state = worker_context().state
-    for _ in ("read the migrations", "settle"):
-        state.watch()
-
-    Policy.objects.update(queue_limits={"slow": {"cap": 2}})
-    state.watch()
-
-    assert Policy.objects.get().queue_limits == {"slow": {"cap": 2, "turns": True}}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import logging
 import os
-import random
 import threading
 import time
 from collections.abc import Iterator
@@ -121,7 +120,8 @@ def test_idle_threads_are_used_again() -> None:
 
 @pytest.mark.slow
 def test_bad_runs_get_outcomes_of_their_own_and_strand_no_neighbour(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(random, "uniform", lambda low, high: high)  # else a retry may be due at once
+    # Otherwise a retry may be due at once.
+    monkeypatch.setattr("tenantfair.runs.outcomes.jittered", lambda *_, **__: 100)
     bad = {
         "unknown": queue("no_such_task", module="support.tasks"),
         "no task": queue("not_a_task", module="support.tasks"),

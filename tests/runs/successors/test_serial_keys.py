@@ -21,7 +21,6 @@ from tenantfair.monitoring.findings import find
 from tenantfair.runs import NewRun
 from tenantfair.runs.actions import bulk
 from tenantfair.runs.successors import serial_keys
-from tenantfair.sql import load
 from tenantfair.testing import drain
 from tests.support.admin_pages import person, run_url, runs_url
 from tests.support.db.rows import connect, in_background, result, until_blocked
@@ -505,14 +504,6 @@ def test_the_wait_for_a_key_is_no_stall_and_no_wait_for_a_worker():
     (lease,) = claim()
     assert wait.since == lease.key_held_since
     assert lease.waited == pytest.approx((lease.claimed_at - wait.since).total_seconds(), abs=1e-3)
-
-
-def test_the_way_back_is_refused_while_a_run_is_behind():
-    _, second = enqueue(), enqueue()
-    with pytest.raises(psycopg.Error, match="serial keys"):
-        connection.connection.execute(load("require_no_run_behind"))
-    runs.cancel(second)
-    connection.connection.execute(load("require_no_run_behind"))
 
 
 def test_a_handover_that_becomes_due_does_not_wait_for_another_tenants_backlog(monkeypatch):

@@ -21,7 +21,7 @@ from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import claim, policy_in_force
 from tests.support.worker_parts import GATES, hold, running, until, worker_context
 from tests.worker.loop import tasks
-from tests.worker.loop.support import TIMEOUT, end_of, enqueue, gate, records
+from tests.worker.loop.support import end_of, enqueue, gate, records
 
 
 class Rig(Completer):
@@ -100,7 +100,8 @@ def test_it_is_named_and_uses_up_only_its_own_time(caplog):
         tasks.expire(first, after=math.inf)  # or it would have to hurry after the block
         for each in (first, second, blocked):
             GATES[each].set()
-        assert list(map(end_of, [guilty, *neighbours])) == [["failed", TIMEOUT], ["completed"], ["completed"]]
+        # Nothing can interrupt it, so it completes late.
+        assert list(map(end_of, [guilty, *neighbours])) == [["completed"]] * 3
 
     assert {record.run_id for record in records(caplog, "run_timed_out")} == {str(guilty)}
     (named,) = [

@@ -464,7 +464,7 @@ def test_a_new_customer_cannot_take_a_name_that_still_has_runs_or_periodic_tasks
 
 
 @pytest.mark.parametrize(
-    ("settings", "said"), [("plain", "TASKS['second']"), ("only_celery", "Celery's tasks")]
+    ("settings", "said"), [("plain", "TASKS['second']"), ("only_celery", "the tasks would run")]
 )
 def test_a_backend_that_ignores_schemas_fails_the_check_and_starts_no_worker(project, settings, said):
     checked = project.manage("check", settings=settings, code=1).stderr

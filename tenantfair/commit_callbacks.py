@@ -18,7 +18,7 @@ Scope: TypeAlias = Callable[[], AbstractContextManager[object]]
 
 
 class Unbound(partial[object]):
-    """A callback of ours that must see the tenant of whoever commits, to tell whose scope it is in."""
+    """A commit callback that runs with the tenant of whoever commits, and not with that of its block."""
 
 
 def _in_transaction() -> list[Any]:

@@ -43,7 +43,7 @@ def test_hot_rows_are_rewritten_in_place(conn: Session, table: str) -> None:
         conn.execute(CLAIM)
     after = updates(conn, table)
     done, in_place = after[0] - before[0], after[1] - before[1]
-    assert CALLS <= done <= 2 * CALLS
+    assert done == (2 * CALLS - 1 if table == "tenantfair_partition" else CALLS)
     assert in_place >= 0.9 * done
 
 

@@ -14,7 +14,7 @@ def hoard():
             kept.append(bytes(size))
         except MemoryError:
             size //= 2
-    time.sleep(0.3)
+    time.sleep(0.3)  # the fault under test: the worker runs meanwhile without free memory
     kept.append(bytes(1 << 24))
 
 

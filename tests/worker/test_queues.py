@@ -152,7 +152,6 @@ def served(*flags, names=("default", "mail", "imports")):
         (["--queue=mail", "--queue=*"], {"default", "mail", "imports"}),
         (["--exclude-queue=mail,imports"], {"default"}),
     ],
-    ids=str,
 )
 def test_commas_separate_queues_and_a_star_means_all(flags, expected):
     assert served(*flags) == expected

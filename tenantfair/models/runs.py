@@ -82,6 +82,8 @@ class Run(models.Model):
     wait_until = models.DateTimeField(null=True)
     # The failures that it had when it last yielded, snoozed or waited. Any more have come in a row.
     past_failures = models.IntegerField(null=True)
+    # The time limit of its call, in seconds. Without one, the task's applies.
+    timeout = models.FloatField(_("time limit"), null=True)
     # There is no foreign key, which would lock the batch's row. A run with a stage is a counted member.
     # The batch's `on_failure` run has none.
     batch_id = models.UUIDField(_("batch"), null=True)

@@ -1,0 +1,15 @@
+"""Adds the columns that are new in 0.11.0."""
+
+from django.db import migrations, models
+
+from tenantfair.migrations._locks import lock_with_parking
+from tenantfair.migrations._operations import ForwardOnly
+
+
+class Migration(ForwardOnly):
+    dependencies = [("tenantfair", "0029_functions_fits_0013")]
+
+    operations = [
+        lock_with_parking(),
+        migrations.AddField("run", "timeout", models.FloatField(null=True, verbose_name="time limit")),
+    ]

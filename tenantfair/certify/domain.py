@@ -164,6 +164,11 @@ class Domain:
     def cap(self, tenant: Tenant) -> int:
         return tenant.options.cap or self.policy.cap
 
+    def queue_cap(self, tenant: Tenant, queue: str) -> int | None:
+        """Return the tenant's cap in a queue. Its override counts only while the queue has a default."""
+        default = self.policy.queue_caps.get(queue)
+        return default and (tenant.options.queue_caps or {}).get(queue, default)
+
     def micros(self, tenant: Tenant) -> int | None:
         """Return the microseconds between two of the tenant's tokens, or None if it has no rate."""
         return tenant.options.micros or self.policy.micros
@@ -217,7 +222,7 @@ class Domain:
                 continue
             if state != "queued":
                 yield times.first + (lease if state == "claimed" else 0)
-            elif tenant.admitted(queue) < self.policy.queue_caps.get(queue, NEVER):
+            elif tenant.admitted(queue) < (self.queue_cap(tenant, queue) or NEVER):
                 admits_at = _admits_at(self.cap(tenant), [tenant], self.micros(tenant), tenant.options.bucket)
                 yield max(times.first, admits_at, group_admits_at)
 
@@ -278,7 +283,7 @@ def check_limits(
             verdict.broken(Rule.WALK, f"{runs} runs of a queue that was not asked for", scope)
         if domain.is_paused(tenant, queue):
             verdict.broken(Rule.PAUSE, f"{runs} runs", scope)
-        if admitted and (cap := domain.policy.queue_caps.get(queue)):
+        if admitted and (cap := domain.queue_cap(tenant, queue)):
             _check_cap(tenant.admitted(queue), cap, " in one queue", scope, verdict)
 
     for scope, admitted in own.items():

@@ -76,6 +76,7 @@ class Options(NamedTuple):
     member_turn: int = 0
     queue_turns: Mapping[str, int] | None = None
     epoch: int = 0
+    queue_caps: Mapping[str, int] | None = None
     bucket: int = -NEVER
 
     @property

@@ -106,7 +106,7 @@ KINDS: Final = {
         Kind(
             "partition_shape",
             Severity.GRAVE,
-            "A tenant has an invalid cap, weight, rate, burst, parent, backlog quota or version.",
+            "A tenant has an invalid cap, weight, rate, burst, parent, backlog quota, queue cap or version.",
             "Set the value again with `tenantfair.policy`, and restore the constraint if it is missing.",
         ),
         Kind(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -14,8 +14,8 @@ from tenantfair.core.display import is_visible, printable, quoted, scope_label, 
 from tenantfair.policy import DefaultPolicy, Inspection, TenantOptions
 from tenantfair.policy.options import SCHEDULING, UNLIMITED, UNLIMITED_TEXT, Option
 
-# The quota comes last, so that the other columns keep their places.
-_COLUMNS: Final = sorted(SCHEDULING, key=lambda option: option.kind == "quota")
+# The pause comes before the rarer options.
+_COLUMNS: Final = sorted(SCHEDULING, key=lambda option: option.kind in {"quota", "queues"})
 OPTION_HEADER: Final = tuple(option.name.upper().replace("_", " ") for option in _COLUMNS)
 _ABOUT_TENANTS: Final = ("TENANT", "SOURCE", "MODE", "SCAN BUDGET")
 
@@ -71,12 +71,17 @@ def counted(number: int, noun: str = "run") -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def option_cells(options: TenantOptions | Inspection) -> list[object]:
-    """Return the cells under `OPTION_HEADER`; None for an option that is not set."""
+def option_cells(options: TenantOptions | Inspection, inactive: Mapping[str, int]) -> list[object]:
+    """Return the cells under `OPTION_HEADER`; None for an option that is not set.
+
+    `inactive` has the tenant's caps in queues that have no entry in `QUEUE_CAPS`.
+    """
     cells = {option.name: _option_cell(option, getattr(options, option.name)) for option in _COLUMNS}
     if options.paused_until is not None:
         cells["paused"] = f"until {options.paused_until.isoformat(timespec='seconds')}"
-    return list(cells.values())
+    caps = sorted({**options.queue_caps, **inactive}.items())
+    texts = [f"{printable(queue)}={cap}{' (inactive)' if queue in inactive else ''}" for queue, cap in caps]
+    return list((cells | {"queue_caps": ", ".join(texts) or None}).values())
 
 
 def _option_cell(option: Option, value: Any) -> object:

@@ -1,4 +1,4 @@
-"""Adds the columns that are new in 0.11.0."""
+"""Adds columns for the time limit of one call, and for a tenant's own caps in queues."""
 
 from django.db import migrations, models
 
@@ -12,4 +12,7 @@ class Migration(ForwardOnly):
     operations = [
         lock_with_parking(),
         migrations.AddField("run", "timeout", models.FloatField(null=True, verbose_name="time limit")),
+        migrations.AddField(
+            "partition", "queue_caps", models.JSONField(null=True, verbose_name="queue caps")
+        ),
     ]

@@ -121,6 +121,8 @@ class Partition(models.Model):
     rate_micros = models.BigIntegerField(_("microseconds per token"), null=True)
     burst = models.IntegerField(_("burst"), null=True)
     max_backlog = models.IntegerField(_("backlog quota"), null=True)
+    # Overrides of the policy's `queue_caps`, by queue. Null if there are none.
+    queue_caps = models.JSONField(_("queue caps"), null=True)
     paused = models.BooleanField(_("paused"), db_default=False)
     # When a worker ends the operator's pause. A trigger clears it at the next pause or resume.
     paused_until = models.DateTimeField(_("paused until"), null=True)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Iterable
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Final, Literal
 
@@ -18,6 +19,7 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
+from tenantfair.policy import queue_caps
 from tenantfair.policy.boot import synchronize_for_test
 from tenantfair.policy.domain import Mode
 from tenantfair.policy.options import CONFIGURED, quota_in_force
@@ -45,6 +47,9 @@ class Inspection:
 
     `max_backlog` is the quota in force for `unfinished`, or None if there is none. `paused_until` is the
     end of its own pause, if that has one.
+
+    `queue_caps` has its cap in each queue of `QUEUE_CAPS`, and `admitted_by_queue` the runs that count
+    towards those. `inactive_queue_caps` has its overrides for queues that are not in `QUEUE_CAPS`.
     """
 
     scope_key: str
@@ -73,6 +78,15 @@ class Inspection:
     parked: bool = False
     max_backlog: int | None = None
     paused_until: datetime | None = None
+    queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
+    admitted_by_queue: dict[str, int] = field(default_factory=dict, hash=False)
+    inactive_queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
+
+    @property
+    def queue_debt(self) -> dict[str, int]:
+        """How many more runs are admitted than the cap allows, for each queue in which that is so."""
+        over = {queue: self.admitted_by_queue[queue] - cap for queue, cap in self.queue_caps.items()}
+        return {queue: debt for queue, debt in over.items() if debt > 0}
 
     @property
     def is_full(self) -> bool:
@@ -153,4 +167,15 @@ def _decode(row: dict[str, Any]) -> Inspection:
     del row["initialized"]
     source: Literal["override", "default"] = "override" if row.pop("overridden") else "default"
     quota = quota_in_force(row.pop("max_backlog"))
-    return Inspection(source=source, max_backlog=quota, **row)
+    own, entries, admitted = (
+        json.loads(row.pop(name) or "{}")
+        for name in ("queue_caps", "default_queue_caps", "admitted_by_queue")
+    )
+    return Inspection(
+        source=source,
+        max_backlog=quota,
+        queue_caps=queue_caps.in_force(own, entries),
+        admitted_by_queue=dict.fromkeys(entries, 0) | admitted,
+        inactive_queue_caps=queue_caps.inactive(own, entries),
+        **row,
+    )

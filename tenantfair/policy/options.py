@@ -6,7 +6,8 @@ internals/architecture.md lists what else a new option needs.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from datetime import datetime
 from functools import reduce
 from operator import or_
@@ -15,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from django.db.models import Q
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.conf import MAX_CAP, get_settings
+from tenantfair.conf import MAX_CAP, get_settings, is_queue_name
 from tenantfair.exceptions import InvalidCap, InvalidOption
 from tenantfair.models import Partition
 from tenantfair.quantities import MAX_BURST, is_integer, rate_columns, shown
@@ -39,7 +40,7 @@ class Option:
 
     name: str
     column: str
-    kind: Literal["integer", "quota", "rate", "tenant", "switch"]
+    kind: Literal["integer", "quota", "rate", "tenant", "switch", "queues"]
     default: int | None = None
     # An integer or a quota is in 1..maximum.
     maximum: int = 0
@@ -66,11 +67,25 @@ class Option:
             return rate_columns(value)
         if value is None:
             return {self.column: self.default}
+        if self.kind == "queues":
+            return {self.column: _validated_queue_caps(value)}
         if self.kind in {"integer", "quota"} and not is_integer(value, 1, self.maximum):
             raise InvalidOption(
                 self.name, f"a {self.name} is an integer in 1..{self.maximum}, not {shown(value)}"
             )
         return {self.column: value}
+
+
+def _validated_queue_caps(caps: object) -> dict[str, int] | None:
+    """Return the overrides to store, without the queues that are given as None. Raises `InvalidOption`."""
+    if not isinstance(caps, Mapping) or not all(map(is_queue_name, caps)):
+        wanted = 'a dictionary of queue names and caps, such as {"exports": 3}'
+        raise InvalidOption("queue_caps", f"queue_caps is {wanted}, not {shown(caps)}")
+    for queue, cap in caps.items():
+        if cap is not None and not is_integer(cap, 1, MAX_CAP):
+            problem = f"the cap in the queue {queue!r} is an integer in 1..{MAX_CAP}, not {shown(cap)}"
+            raise InvalidOption("queue_caps", problem)
+    return {queue: int(cap) for queue, cap in caps.items() if cap is not None} or None
 
 
 # Written by `put_override()`.
@@ -124,6 +139,12 @@ CONFIGURABLE: Final = (
         help_text=_("The most unfinished runs, or “unlimited”. Leave it empty to inherit the default."),
         flag_help=f"refuse enqueues above this many unfinished runs; '{UNLIMITED_TEXT}' exempts the tenant",
     ),
+    Option(
+        name="queue_caps",
+        column="queue_caps",
+        kind="queues",
+        flag_help="override this queue's entry of QUEUE_CAPS; QUEUE= inherits it again; may be repeated",
+    ),
 )
 # Written by `pause()` and `resume()`.
 PAUSED: Final = Option(
@@ -163,6 +184,7 @@ class TenantOptions:
     paused: bool
     max_backlog: int | None = None
     paused_until: datetime | None = None
+    queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
 
 
 def options_of(partition: Partition) -> TenantOptions:
@@ -170,6 +192,7 @@ def options_of(partition: Partition) -> TenantOptions:
     values = {option.name: getattr(partition, option.column) for option in OPTIONS}
     if partition.group_key == partition.scope_key:  # A parent stores its own key.
         values["parent"] = None
+    values["queue_caps"] = partition.queue_caps or {}
     return TenantOptions(
         scope_key=partition.scope_key,
         version=partition.partition_version,

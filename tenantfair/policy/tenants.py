@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -19,6 +19,7 @@ from tenantfair.exceptions import InvalidOption, InvalidRun, StaleVersion, Tenan
 from tenantfair.models import Partition
 from tenantfair.policy.domain import announce, initialize, require_scheduler, validate_version
 from tenantfair.policy.options import CONFIGURABLE, TenantOptions, options_of, validate_cap
+from tenantfair.policy.queue_caps import require_entries
 from tenantfair.tenants import TenantKey, validate_scope, validate_tenant
 
 
@@ -106,6 +107,7 @@ def configure(
     burst: int | Unchanged | None = UNCHANGED,
     parent: TenantKey | Unchanged | None = UNCHANGED,
     max_backlog: int | Unchanged | None = UNCHANGED,
+    queue_caps: Mapping[str, int | None] | Unchanged | None = UNCHANGED,
     expected_version: int | None = None,
     using: str | None = None,
 ) -> TenantOptions:
@@ -113,12 +115,19 @@ def configure(
 
     The options apply to runs that are queued already. The tenant and its parent need not have had a run.
     `max_backlog` refuses only later enqueues; `UNLIMITED` exempts the tenant from the default.
+    `queue_caps` replaces all the tenant's overrides of `QUEUE_CAPS`, and each queue needs an entry there.
 
     Raises `InvalidOption`, `InvalidTenant`, `InvalidVersion`, `NotInitialized`, `StaleVersion`, and
     `InactiveEngine` with the legacy engine. After an error nothing has changed.
     """
     scope_key = validate_scope(tenant_id)
-    given = {"weight": weight, "rate": rate, "burst": burst, "max_backlog": max_backlog}
+    given = {
+        "weight": weight,
+        "rate": rate,
+        "burst": burst,
+        "max_backlog": max_backlog,
+        "queue_caps": queue_caps,
+    }
     columns: dict[str, Any] = {}
     for option in CONFIGURABLE:
         # The parent is not a plain column: `_regroup()` writes it.
@@ -275,6 +284,8 @@ def _lock_and_update(
         raise TenantMoved(tenant.moved_to)
     if expected is not None and expected != tenant.partition_version:
         raise StaleVersion(expected, tenant.partition_version)
+    if columns.get("queue_caps"):
+        require_entries(columns["queue_caps"], tenant.queue_caps or {}, partitions.db)
     if parent is not UNCHANGED:
         if tenant.group_key not in {None, *locked}:
             raise _Regrouped

@@ -205,6 +205,20 @@ def options(bench):
         )
 
 
+def queue_caps(bench):
+    """Yield what the tenants' own caps in a queue cost, beside the same cap for all in the last release."""
+    ours, released = bench.ours(QUEUE_CAPS={"default": 1}), bench.release(QUEUE_CAPS={"default": 3})
+    ours.set_queue_caps("t", 1000, {"default": 3})
+    for what, sides, most in (
+        ("a claim, 1,000 tenants with their own cap in a queue", (ours, released), 1.1),
+        ("a plain claim", bench.both(), 1.05),
+    ):
+        new, old = bench.alternate(*(_claims(_with_backlog(each, 1000, 20_000)) for each in sides), rounds=40)
+        yield ratio(what, new, LAST_RELEASE, old, at_most=most)
+    new, old = bench.alternate(*(partial(each.time_enqueues, 50) for each in sides), rounds=40)
+    yield ratio("one enqueue", new, LAST_RELEASE, old, at_most=1.05)
+
+
 def priority(bench):
     future, plain, sides = bench.size(100_000), bench.ours(), bench.both()
     for client in sides:
@@ -388,7 +402,20 @@ def isolation(bench):
         yield _time_row(f"worker CPU for a run: {what}", new, old)
 
 
-_CLAIMS = (capped, cancelled, dormant, steady, backlog, busy, depth, options, priority, clients, snapshot)
+_CLAIMS = (
+    capped,
+    cancelled,
+    dormant,
+    steady,
+    backlog,
+    busy,
+    depth,
+    options,
+    queue_caps,
+    priority,
+    clients,
+    snapshot,
+)
 _WRITES = (writes, ends, request, cancel, batch, keys, wide, ways, turns)
 _WORKERS = (
     lateness,

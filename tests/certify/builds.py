@@ -111,6 +111,9 @@ BUILDS = {
     "no pause": Build(_NO_LIMITS, scenarios.pause, Rule.PAUSE, _BROKEN.PAUSE),
     "no group cap": Build(_NO_GROUP_LIMITS, scenarios.group_cap, Rule.CAP, _BROKEN.CAP),
     "no group rate": Build(_NO_GROUP_LIMITS, scenarios.group_rate, Rule.RATE, _BROKEN.RATE),
+    "one queue cap for all": Build(
+        with_body("tenantfair_queue_cap", "SELECT p_default"), scenarios.own_queue_cap, Rule.CAP, _BROKEN.CAP
+    ),
     "no queue cap": Build(_NO_QUEUE_LIMITS, scenarios.queue_cap, Rule.CAP, _BROKEN.CAP),
     "no queue pause": Build(_NO_QUEUE_LIMITS, scenarios.paused_queue, Rule.PAUSE, _BROKEN.PAUSE),
 }

@@ -72,6 +72,9 @@ def test_nothing_starts_during_a_pause_and_everything_after_it(domain, kind, sco
         (None, {"queue_caps": '{"mail": 0}'}),
         (None, {"queue_caps": '{"mail": "3"}'}),
         (None, {"queue_caps": "[]"}),
+        ("a", {"queue_caps": '{"mail": 0}'}),
+        ("a", {"queue_caps": '{"mail": "3"}'}),
+        ("a", {"queue_caps": "null"}),
         (None, {"paused_queues": "{}"}),
     ],
 )

@@ -4,6 +4,7 @@ import json
 import logging
 import sys
 import threading
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from datetime import timedelta
@@ -27,6 +28,7 @@ from tenantfair.tenants import tenant
 from tenantfair.testing import drain, make_context
 from tenantfair.worker import Worker
 from tests.docs.test_examples import Page
+from tests.policy.support import queue
 from tests.support.docs_pages import DOCS, blocks, section
 from tests.support.factories import LONG_AGO, claim
 from tests.support.tasks import add
@@ -66,16 +68,21 @@ def two_threads(release):
         assert running.result() == 0
 
 
-def test_a_plan_applies_before_any_worker_and_to_queued_runs(recipes):
-    apply_plan = sys.modules["shop.plans"].apply_plan
-    apply_plan("acme", "free")
-    runs.enqueue_many(runs.NewRun(task=add, args=[1], tenant_id="acme") for _ in range(25))
-    policy.synchronize()
+def test_a_plan_applies_before_any_worker_and_to_queued_runs(db):
+    def started():
+        return Counter(lease.queue_name for lease in claim_due(32, allow_in_transaction=True).leases)
 
-    assert len(claim_due(25, allow_in_transaction=True).leases) == 10
-    apply_plan("acme", "team")
-    assert len(claim_due(25, allow_in_transaction=True).leases) == 10
-    assert policy.inspect("acme").weight == 2
+    with files_of("sharing/caps.md", "Caps by plan"):
+        apply_plan = sys.modules["shop.plans"].apply_plan
+        apply_plan("acme", "free")
+        queue("acme", 5, queue_name="exports", priority=1)
+        queue("acme", 25)
+        policy.synchronize()
+
+        assert started() == {"exports": 1, "default": 9}
+        apply_plan("acme", "pro")
+        assert started() == {"exports": 2, "default": 8}
+        assert policy.inspect("acme").weight == 2
 
 
 def test_the_outbox_sends_committed_events_in_order_through_failures(recipes, admin_user):

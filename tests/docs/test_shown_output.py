@@ -5,6 +5,7 @@ import re
 import pytest
 
 from tenantfair import policy, runs
+from tenantfair.models import Policy
 from tests.docs.test_runbook import manage
 from tests.support.docs_pages import DOCS, blocks, section
 from tests.support.factories import claim, worker_status
@@ -58,4 +59,5 @@ def test_the_explanation_at_a_cap():
 
 
 def test_the_list_of_caps():
+    Policy.objects.update(queue_caps={"exports": 1})
     assert_as_shown("sharing/caps.md", "Change one tenant's cap")

@@ -102,6 +102,22 @@ def test_a_full_queue_cap_is_no_stall_and_a_lowered_one_is_debt(settings):
     }
 
 
+def test_debt_in_a_queue_goes_by_the_tenants_own_cap_while_that_is_active(settings):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "QUEUE_CAPS": {"default": 1}}
+    policy.synchronize()
+    policy.configure("a", queue_caps={"default": 3})
+    enqueue(count=3)
+    claim_due(3)
+    assert findings() == {}
+
+    policy.configure("a", queue_caps={"default": 2})
+    assert findings() == {"debt": ("'a' in queue 'default' has 3 admitted runs and a cap of 2",)}
+
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "QUEUE_CAPS": {}}
+    policy.synchronize()
+    assert findings() == {}
+
+
 def test_a_queue_that_no_worker_serves_is_named_until_one_does():
     enqueue(count=3, queue_name="mail")
     enqueue(count=2, queue_name="imports")

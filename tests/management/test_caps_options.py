@@ -31,7 +31,35 @@ def test_configure_sets_and_resets_options_before_the_first_worker():
     assert json.loads(out) == {
         **{"scope_key": "acme", "cap": None, "version": 2, "paused": False, "paused_until": None},
         **{"weight": 3, "rate": None, "burst": None, "parent": "org", "max_backlog": None},
+        "queue_caps": {},
     }
+
+
+def test_caps_in_queues_are_set_one_at_a_time_shown_and_reset(settings):
+    def stored(line):
+        return json.loads(run(f"configure acme {line} --format json")[0])["queue_caps"]
+
+    settings.TENANTFAIR = {"QUEUE_CAPS": {"exports": 1, "imports": 1, "a=b": 1}}
+    assert stored("--queue-caps exports=3 --queue-caps a=b=2") == {"exports": 3, "a=b": 2}
+    assert stored("--queue-caps imports=4 --queue-caps a=b=") == {"exports": 3, "imports": 4}
+
+    settings.TENANTFAIR = {"QUEUE_CAPS": {"imports": 1, "video": 2}}
+    policy.synchronize()
+    assert "exports=3 (inactive), imports=4\n" in run("list")[0]
+    assert "exports=3 (inactive), imports=4, video=2\n" in run("--scope acme", "tenantfair_inspect")[0]
+    assert stored("--queue-caps imports=5") == {"exports": 3, "imports": 5}
+    assert stored("--reset queue-caps") == {}
+
+
+@pytest.mark.parametrize(
+    ("value", "words"),
+    [("exports", "write QUEUE=N"), ("exports=0", "in 1.."), ("mail=3", "no cap to override")],
+)
+def test_a_bad_cap_in_a_queue_is_refused(settings, value, words):
+    settings.TENANTFAIR = {"QUEUE_CAPS": {"exports": 1}}
+    with pytest.raises(CommandError, match=words):
+        run(f"configure acme --queue-caps {value}")
+    assert not Partition.objects.exists()
 
 
 def test_a_backlog_quota_is_set_shown_and_reset(settings):

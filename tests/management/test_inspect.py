@@ -92,6 +92,9 @@ def test_the_json_document_carries_every_field(initialised: None) -> None:
         "paused_until": None,
         "parked": False,
         "max_backlog": None,
+        "queue_caps": {},
+        "admitted_by_queue": {},
+        "inactive_queue_caps": {},
     }
     assert wait > 0
     assert position > 0

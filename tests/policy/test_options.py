@@ -32,11 +32,13 @@ def test_a_new_partition_has_the_defaults_of_the_table():
 
 
 @pytest.mark.parametrize("option", CONFIGURABLE, ids=lambda option: option.name)
-def test_each_option_is_stored_listed_and_reset(initialised, option):
-    value = {"integer": option.maximum, "quota": 5, "rate": "5/m", "tenant": "org"}[option.kind]
+def test_each_option_is_stored_listed_and_reset(initialised, settings, option):
+    settings.TENANTFAIR = {"QUEUE_CAPS": {"mail": 1}}
+    values = {"integer": option.maximum, "quota": 5, "rate": "5/m", "tenant": "org", "queues": {"mail": 2}}
+    value, reset = values[option.kind], {} if option.kind == "queues" else option.default
     acme = Partition.objects.filter(CONFIGURED, scope_key="acme")
 
     assert getattr(policy.configure("acme", **{option.name: value}), option.name) == value
     assert acme.exists()
-    assert getattr(policy.configure("acme", **{option.name: None}), option.name) == option.default
+    assert getattr(policy.configure("acme", **{option.name: None}), option.name) == reset
     assert not acme.exists()

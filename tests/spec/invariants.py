@@ -195,7 +195,9 @@ _QUERIES: dict[str, LiteralString] = {
                 work.has_admitted OR work.has_queued AND (
                     work.of_tenant >= coalesce((work.own).max_active, policy.max_active)
                     OR work.of_group >= parent.max_active
-                    OR work.admitted >= (policy.queue_caps -> work.queue_name)::integer
+                    OR policy.queue_caps ? work.queue_name AND work.admitted >= (
+                        (policy.queue_caps || coalesce((work.own).queue_caps, '{}')) -> work.queue_name
+                    )::integer
                     OR now() < (work.own).bucket_empty_at
                         + coalesce((work.own).rate_micros, policy.rate_micros) * interval '1 microsecond'
                     OR now() < parent.bucket_empty_at + parent.rate_micros * interval '1 microsecond'

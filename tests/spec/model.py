@@ -74,6 +74,7 @@ class Tenant:
     joined_turn: int = 0
     # Replaced and never changed, so that copies of a tenant may share it.
     queue_turns: Mapping[frozenset[str], int] = field(default_factory=dict)
+    queue_caps: Mapping[str, int] = field(default_factory=dict)
 
     def turn(self, queues: frozenset[str] | None) -> int:
         """Return where the tenant stands in its group for the claims of one cursor."""
@@ -167,6 +168,12 @@ class Domain:
         members = [self.tenants[name] for name in self.members(parent)]
         return 1 + max(turn for each in members for turn in (each.member_turn, *each.queue_turns.values()))
 
+    def queue_cap(self, scope: str, queue: str) -> int:
+        """Return a tenant's cap in a queue. Its own counts only while the queue has one for all."""
+        if queue not in self.queue_caps:
+            return UNLIMITED
+        return self.tenants[scope].queue_caps.get(queue, self.queue_caps[queue])
+
     def admitted(self, *scopes: str, queue: str | None = None) -> int:
         return sum(row.admitted and row.scope in scopes and queue in (None, row.queue) for row in self.rows)
 
@@ -232,7 +239,7 @@ class Moment:
         return slots, self.tokens(parent, parent.interval)
 
     def queue_slots(self, scope: str, queue: str) -> int:
-        return self.domain.queue_caps.get(queue, UNLIMITED) - self.domain.admitted(scope, queue=queue)
+        return self.domain.queue_cap(scope, queue) - self.domain.admitted(scope, queue=queue)
 
     def shared_room(self, queue: str) -> int:
         """Return how many runs of a queue may start, for all tenants together."""

@@ -17,6 +17,7 @@ _TENANT_OPTIONS = {
     "interval": (None, None, SECOND, 7 * SECOND),
     "burst": (None, 2, 5),
     "paused": (False, False, True),
+    "queue_caps": ({}, {"imports": 3}, {"mail": 1, "imports": 2}),
 }
 _DOMAIN_OPTIONS = {
     "cap": (1, 3, 50, 50),
@@ -160,6 +161,12 @@ def queue_cap(witness: Witness) -> None:
     backlog(witness)
 
 
+def own_queue_cap(witness: Witness) -> None:
+    witness.configure(None, queue_caps={"default": 9})
+    witness.configure("a", queue_caps={"default": 1})
+    backlog(witness)
+
+
 def rate(witness: Witness) -> None:
     witness.configure("a", interval=SECOND, burst=2)
     backlog(witness)
@@ -183,5 +190,5 @@ def paused_queue(witness: Witness) -> None:
 
 SHORT = (
     backlog, wide_backlog, weights, newcomers, group, loans, queue_sets, group_in_queue_sets, timer, cap,
-    group_cap, queue_cap, rate, group_rate, pause, paused_queue,
+    group_cap, queue_cap, own_queue_cap, rate, group_rate, pause, paused_queue,
 )  # fmt: skip

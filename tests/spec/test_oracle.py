@@ -173,6 +173,11 @@ class NoQueueCap(model.Call):
         return model.UNLIMITED
 
 
+class OneQueueCap(model.Call):
+    def queue_slots(self, scope, queue):
+        return self.domain.queue_caps[queue] - self.domain.admitted(scope, queue=queue)
+
+
 @pytest.mark.parametrize(
     ("rules", "history", "rule"),
     [
@@ -185,6 +190,7 @@ class NoQueueCap(model.Call):
         (NoGroupLimits, scenarios.group_cap, Rule.CAP),
         (NoGroupLimits, scenarios.group_rate, Rule.RATE),
         (NoQueueCap, scenarios.queue_cap, Rule.CAP),
+        (OneQueueCap, scenarios.own_queue_cap, Rule.CAP),
     ],
 )
 def test_a_broken_model_is_refused(rules, history, rule):

@@ -30,7 +30,9 @@ work AS (
             WHEN run.tenant_admitted_at IS NOT NULL THEN run.wake_at
             WHEN own.admitted >= coalesce(own.max_active, policy.max_active) THEN NULL
             WHEN parent.max_active <= (SELECT sum(admitted) FROM tenant WHERE turn = own.turn) THEN NULL
-            WHEN (policy.queue_caps ->> run.queue_name)::integer <= (
+            WHEN policy.queue_caps ? run.queue_name AND (
+                (policy.queue_caps || coalesce(own.queue_caps, '{}')) ->> run.queue_name
+            )::integer <= (
                 SELECT count(*) FROM tenantfair_run
                 WHERE (scope_key, queue_name) = (run.scope_key, run.queue_name)
                     AND tenant_admitted_at IS NOT NULL

@@ -179,6 +179,7 @@ CREATE TABLE tenantfair_partition (
     max_backlog integer,
     paused_until timestamp with time zone,
     isolation jsonb,
+    queue_caps jsonb,
     CONSTRAINT tenantfair_partition_cap CHECK ((max_active >= 1)),
     CONSTRAINT tenantfair_partition_counters CHECK (((admission_epoch >= 0) AND (partition_version >= 0))),
     CONSTRAINT tenantfair_partition_parent FOREIGN KEY (group_key, group_key) REFERENCES tenantfair_partition(scope_key, group_key) DEFERRABLE INITIALLY DEFERRED,
@@ -194,9 +195,9 @@ CREATE INDEX tenantfair_partition_paused ON tenantfair_partition USING btree (sc
 CREATE INDEX tenantfair_partition_turns ON tenantfair_partition USING btree (group_key, jsonb_path_query_first(queue_turns, '$.*?(!(@ < $.*))'::jsonpath)) WHERE (queue_turns IS NOT NULL);
 CREATE TRIGGER tenantfair_drop_pause_end BEFORE UPDATE OF paused, moved_to ON tenantfair_partition FOR EACH ROW WHEN (((new.paused_until = old.paused_until) AND (NOT ((old.moving_from IS NOT NULL) AND (num_nonnulls(new.moving_from, new.moved_to) = 0))))) EXECUTE FUNCTION tenantfair_drop_pause_end();
 CREATE TRIGGER tenantfair_hold_ended AFTER UPDATE OF moved_to, moving_from ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) = 0))) EXECUTE FUNCTION tenantfair_hold_ended();
-CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'own_pause', 'group_key', 'max_backlog');
-CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key, new.max_backlog) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog');
-CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
+CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog, queue_caps ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'own_pause', 'group_key', 'max_backlog', 'queue_caps');
+CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key, new.max_backlog, new.queue_caps) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog', 'queue_caps');
+CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog, queue_caps ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
 CREATE TRIGGER tenantfair_partition_deleted AFTER DELETE ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_partition_held BEFORE UPDATE OF paused ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) > 0))) EXECUTE FUNCTION tenantfair_partition_held();
 CREATE TRIGGER tenantfair_partition_schedule AFTER INSERT ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_schedule();
@@ -1676,6 +1677,16 @@ CREATE FUNCTION tenantfair_queue_allowance(p_queue text,
         OUT running integer)
     RETURNS record
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_queue_cap(p_own jsonb, p_queue text, p_default integer)
+    RETURNS integer
+    LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_queue_caps_are_well_formed(p_caps jsonb)
+    RETURNS boolean
+    LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_queue_has_work(p_queue text, p_policy tenantfair_policy, p_request tenantfair_request)

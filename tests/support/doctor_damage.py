@@ -97,6 +97,7 @@ BROKEN = [
     Broken("scope_malformed", (write("tenant_id", "' acme'"),)),
     Broken("partition_shape", (change("weight = 0", ACME, "partition"),)),
     Broken("partition_shape", (change("max_backlog = 0", ACME, "partition"),)),
+    Broken("partition_shape", (change("""queue_caps = '{"default": "many"}'""", ACME, "partition"),)),
     Broken("partition_shape", (change("rate = '1/s', rate_micros = 0", ACME, "partition"),)),
     Broken("partition_shape", (change("group_key = 'zeta'", ACME, "partition"),)),
     Broken("wakeup_lost", ("DELETE FROM tenantfair_nudge",), True),

@@ -33,10 +33,12 @@ from tenantfair.admin.tenants.listing import (
     load_of,
     queued_text,
 )
+from tenantfair.core.display import printable
 from tenantfair.core.reasons import WORDING
 from tenantfair.models import Partition
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.retries import NONE_APART
+from tenantfair.policy import Inspection
 
 TECHNICAL: Final = (
     "queued",
@@ -165,13 +167,15 @@ class TenantColumnsMixin:
 
     @admin.display(description=gettext_lazy("options in force"))
     def scheduling(self, obj: Partition) -> str:
-        """Return the weight, rate, quota and group. The parent is not named: this user may not see it."""
+        """Return the limits other than the cap. The parent is not named: this user may not see it."""
         inspection = inspection_of(obj)
         rate = {"rate": inspection.rate, "burst": inspection.burst}
+        own_caps = obj.queue_caps or {}
         parts = [
             (inspection.weight > 1 and inspection.parent is None, _("weight %d") % inspection.weight),
             (inspection.rate, _("%(rate)s, burst %(burst)s") % rate),
             (inspection.max_backlog, _("backlog quota %s") % number(inspection.max_backlog or 0)),
+            *((True, _queue_cap(queue, cap, inspection)) for queue, cap in sorted(own_caps.items())),
             (inspection.is_parent, _("parent")),
             (inspection.parent, _("member of a group")),
         ]
@@ -189,6 +193,13 @@ class TenantColumnsMixin:
     @admin.display(description=gettext_lazy("skipped until a run can start"))
     def parked(self, obj: Partition) -> str:
         return _("yes") if inspection_of(obj).parked else _("no")
+
+
+def _queue_cap(queue: str, cap: int, inspection: Inspection) -> str:
+    values = {"cap": number(cap), "queue": printable(queue)}
+    if queue in inspection.inactive_queue_caps:
+        return _("cap %(cap)s in %(queue)s (inactive)") % values
+    return _("cap %(cap)s in %(queue)s") % values
 
 
 def _linked(tenant: Partition, count: Count | int, state: str) -> SafeString:

@@ -32,6 +32,7 @@ from tenantfair.admin.base.forms import (
 from tenantfair.admin.base.markup import scope_label
 from tenantfair.admin.base.pauses import pause_text, reason_field, record_reason
 from tenantfair.admin.base.versions import require_unchanged, version_field
+from tenantfair.admin.tenants.queue_caps import QueueCapField
 from tenantfair.models import Partition
 from tenantfair.policy.domain import has_default_cap
 from tenantfair.policy.options import SCHEDULING, Option, options_of
@@ -43,6 +44,8 @@ else:
     _PartitionForm = forms.ModelForm
 
 _DOUBLE_CLICK: Final = timedelta(seconds=5)
+# The options that have one field each.
+SINGLE_OPTIONS: Final = [option for option in SCHEDULING if option.kind != "queues"]
 
 
 def to_tenant(scope_key: str) -> str | None:
@@ -98,13 +101,13 @@ def _option_field(option: Option) -> forms.Field:
             return RateField(required=False, **texts)
         case "tenant":
             return TenantField(required=False, **texts)
-        case "switch":
+        case _:
             return switch_field(**texts)
 
 
 # The admin accepts a name in a fieldset only if the form declares that field, so `__init__` cannot add these.
 _OptionFields: Any = type(
-    "OptionFields", (forms.Form,), {option.name: _option_field(option) for option in SCHEDULING}
+    "OptionFields", (forms.Form,), {option.name: _option_field(option) for option in SINGLE_OPTIONS}
 )
 
 
@@ -138,16 +141,22 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         self.initial["expected_version"] = self.instance.partition_version
         self.initial["pause_for"] = None
         stored = options_of(self.instance)
-        for option in SCHEDULING:
+        for option in SINGLE_OPTIONS:
             self.initial[option.name] = getattr(stored, option.name)
             # A browser omits an unticked checkbox, but it always sends the weight.
             is_sent = option.name in self.data or (option.kind == "switch" and "weight" in self.data)
             self.fields[option.name].disabled = self.is_bound and not is_sent
+        self._queue_caps = {
+            name: field for name, field in self.fields.items() if isinstance(field, QueueCapField)
+        }
+        for name, field in self._queue_caps.items():
+            self.initial[name] = field.initial
+            field.disabled = self.is_bound and name not in self.data
 
     @property
     def changed_options(self) -> list[str]:
         """The names of the scheduling options that the user has changed."""
-        names = [*(option.name for option in SCHEDULING), "pause_for"]
+        names = [*(option.name for option in SINGLE_OPTIONS), *self._queue_caps, "pause_for"]
         return [name for name in names if name in self.changed_data]
 
     def clean_parent(self) -> str | None:
@@ -179,7 +188,7 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
 
     def clean(self) -> dict[str, Any]:
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
-        for option in SCHEDULING:
+        for option in SINGLE_OPTIONS:
             if option.name in cleaned and cleaned[option.name] is None:
                 cleaned[option.name] = option.default
         for name in ("pause_for", "reason"):
@@ -225,8 +234,14 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
     def save_options(self, version: int) -> int:
         """Write the changed options if `version` is the stored one, and return the new version."""
         tenant = to_tenant(self.instance.scope_key)
-        changes = {name: self.cleaned_data[name] for name in self.changed_options}
+        changes = {
+            name: self.cleaned_data[name] for name in self.changed_options if name not in self._queue_caps
+        }
         paused, until = changes.pop("paused", None), changes.pop("pause_for", None)
+        if self._queue_caps.keys() & self.changed_options:
+            changes["queue_caps"] = {
+                field.queue: self.cleaned_data[name] for name, field in self._queue_caps.items()
+            }
         if changes:
             version = policy.configure(
                 tenant, expected_version=version, using=current_alias(), **changes

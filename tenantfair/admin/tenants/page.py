@@ -33,6 +33,7 @@ from tenantfair.admin.tenants import changes
 from tenantfair.admin.tenants.actions import removal_url, removal_view, tenant_url
 from tenantfair.admin.tenants.columns import TECHNICAL, TenantColumnsMixin
 from tenantfair.admin.tenants.forms import (
+    SINGLE_OPTIONS,
     NewOverrideForm,
     OverrideForm,
     has_hidden_members,
@@ -45,10 +46,10 @@ from tenantfair.admin.tenants.listing import (
     attach_inspections,
     inspection_of,
 )
+from tenantfair.admin.tenants.queue_caps import queue_cap_fields
 from tenantfair.admin.tenants.saving import TenantSavingMixin
 from tenantfair.admin.tenants.summary import group_links, sees_group, summary
 from tenantfair.models import Partition
-from tenantfair.policy.options import SCHEDULING
 from tenantfair.policy.similar import similar_tenants
 
 # The fields that stand beside the button "Pause", with their placeholders.
@@ -173,10 +174,12 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     def get_fieldsets(self, request: HttpRequest, obj: Partition | None = None) -> Any:
         if obj is None:
             return [(None, {"fields": ("tenant", "tenantless", "max_active")})]
-        editable = ("max_active", "expected_version") if self.has_change_permission(request, obj) else ()
+        editable: tuple[str, ...] = ()
+        if self.has_change_permission(request, obj):
+            editable = ("max_active", *queue_cap_fields(request, obj), "expected_version")
         options = [
             option.name
-            for option in SCHEDULING
+            for option in SINGLE_OPTIONS
             if editable and (option.kind != "tenant" or sees_group(self, request, obj))
         ]
         options += _PAUSE_FIELDS if editable and self._pause_action(request, obj) != "pause" else []
@@ -224,7 +227,10 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     def get_form(
         self, request: HttpRequest, obj: Partition | None = None, change: bool = False, **kwargs: Any
     ) -> type[ModelForm[Partition]]:
-        kwargs["form"] = NewOverrideForm if obj is None else OverrideForm
+        if obj is None:
+            kwargs["form"] = NewOverrideForm
+        else:
+            kwargs["form"] = type("OverrideForm", (OverrideForm,), {**queue_cap_fields(request, obj)})
         form: type[ModelForm[Partition]] = super().get_form(request, obj, change, **kwargs)
         if issubclass(form, (NewOverrideForm, OverrideForm)):
             form.visible = self.get_queryset(request)

@@ -78,7 +78,7 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
             self.warn_with_near_matches(request, text, new_parent)
 
     def warn_of_debt(self, request: HttpRequest, found: Inspection) -> None:
-        """If the tenant is over its cap, warn that its admitted runs keep their slots."""
+        """If the tenant is over a cap, warn that its admitted runs keep their slots."""
         if found.debt and found.cap is not None:
             holding = found.cap + found.debt
             text = ngettext(
@@ -90,6 +90,14 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
             )
             values = {"tenant": scope_label(found.scope_key), "runs": holding, "cap": found.cap}
             self.message_user(request, text % values, messages.WARNING)
+        for queue in found.queue_debt:
+            text = _(
+                "Tenant %(tenant)s: %(runs)d runs hold a slot in the queue %(queue)s and keep it. No other"
+                " run starts there until the tenant is below its cap of %(cap)d."
+            )
+            counts = {"runs": found.admitted_by_queue[queue], "cap": found.queue_caps[queue]}
+            labels = {"tenant": scope_label(found.scope_key), "queue": printable(queue)}
+            self.message_user(request, text % (counts | labels), messages.WARNING)
 
     def warn_of_unknown_tenant(self, request: HttpRequest, scope_key: str) -> None:
         """Warn if no run has named the tenant, and suggest similar ones that this user may see."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from argparse import SUPPRESS, ArgumentParser
+from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError
 from dataclasses import asdict
 from functools import partial
 from typing import Any, Final
@@ -39,14 +39,14 @@ from tenantfair.management.output import (
 )
 from tenantfair.management.values import age, integer
 from tenantfair.models import Partition
-from tenantfair.policy import DefaultPolicy, Override, TenantOptions
+from tenantfair.policy import DefaultPolicy, Override, TenantOptions, queue_caps
 from tenantfair.policy.options import CONFIGURABLE, CONFIGURED, UNLIMITED, UNLIMITED_TEXT, options_of
 from tenantfair.policy.similar import is_known
 
 _FLAGS: Final = {option.name: option.flag for option in CONFIGURABLE}
 _QUEUE_FLAGS: Final = {name: name for name in ("cap", "rate", "burst")}
 # By the kind of an option.
-_METAVARS: Final = {"integer": "N", "quota": "N", "rate": "RATE", "tenant": "TENANT"}
+_METAVARS: Final = {"integer": "N", "quota": "N", "rate": "RATE", "tenant": "TENANT", "queues": "QUEUE=N"}
 OVERRIDE_HEADER: Final = ("TENANT", "CAP", "VERSION")
 DEFAULT_HEADER: Final = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")
 
@@ -86,7 +86,8 @@ class Command(DomainCommand):
         partitions, limit = Partition.objects.using(alias).order_by("scope_key"), options["limit"]
         entries = [options_of(row) for row in partitions.filter(CONFIGURED)[:limit]]
         rows: list[list[object]] = [["(default)", default.cap, default.version, *[None] * len(OPTION_HEADER)]]
-        rows += ([*_override_row(entry), *option_cells(entry)] for entry in entries)
+        capped = queue_caps.defaults(alias)
+        rows += (_options_row(entry, capped) for entry in entries)
         table = table_of_used((*OVERRIDE_HEADER, *OPTION_HEADER), rows, always=len(OVERRIDE_HEADER))
         document = {
             "default": _default_document(default),
@@ -134,13 +135,18 @@ class Command(DomainCommand):
             unknown_tenant_warning(tenant_id, alias),
             _new_parent_warning(changes.get("parent"), alias),
         ]
+        expected = options["expected_version"]
+        if changes.get("queue_caps"):
+            # The queues that are not named keep their overrides, so nobody may change those meanwhile.
+            stored = Partition.objects.using(alias).filter(scope_key=tenant_id or "").first()
+            changes["queue_caps"] = ((stored and stored.queue_caps) or {}) | dict(changes["queue_caps"])
+            if expected is None:
+                expected = stored.partition_version if stored else 0
         # Not `alias`: only without `using` is a parent on another database refused.
-        entry = policy.configure(
-            tenant_id, expected_version=options["expected_version"], using=options["database"], **changes
-        )
+        entry = policy.configure(tenant_id, expected_version=expected, using=options["database"], **changes)
         for warning in warnings:
             self.warn(warning)
-        return _options_answer(entry)
+        return _options_answer(entry, alias)
 
     def _limit(self, alias: str, options: dict[str, Any]) -> Answer:
         queue, expected = options["queue"], options["expected_version"]
@@ -163,7 +169,7 @@ class Command(DomainCommand):
             using=alias,
         )
         self.warn(warning)
-        return _options_answer(entry)
+        return _options_answer(entry, alias)
 
     def _resume(self, alias: str, options: dict[str, Any]) -> Answer:
         if _names_no_scope(options):
@@ -174,7 +180,7 @@ class Command(DomainCommand):
         inspection = policy.inspect_many([entry.scope_key], count_limit=1, using=alias)[entry.scope_key]
         if inspection.held_by == "paused":
             self.warn("Warning: a pause of its parent, its queue or all work still holds this tenant back.")
-        return _options_answer(entry)
+        return _options_answer(entry, alias)
 
     def _pause_in_policy(self, alias: str, options: dict[str, Any], *, paused: bool) -> Answer:
         """Pause or resume the queue or the task that the command line names, or else the domain."""
@@ -284,11 +290,13 @@ def _override_answer(entry: Override) -> Answer:
     return Answer(as_table(OVERRIDE_HEADER, [_override_row(entry)]), asdict(entry))
 
 
-def _options_answer(entry: TenantOptions) -> Answer:
-    row = [*_override_row(entry), *option_cells(entry)]
-    return Answer(
-        table_of_used((*OVERRIDE_HEADER, *OPTION_HEADER), [row], always=len(row) - 1), json_fields(entry)
-    )
+def _options_row(entry: TenantOptions, capped: dict[str, int]) -> list[object]:
+    return [*_override_row(entry), *option_cells(entry, queue_caps.inactive(entry.queue_caps, capped))]
+
+
+def _options_answer(entry: TenantOptions, alias: str) -> Answer:
+    header, row = (*OVERRIDE_HEADER, *OPTION_HEADER), _options_row(entry, queue_caps.defaults(alias))
+    return Answer(table_of_used(header, [row], always=header.index("PAUSED") + 1), json_fields(entry))
 
 
 def _domain_document(default: DefaultPolicy) -> dict[str, Any]:
@@ -357,7 +365,7 @@ def _add_actions(parser: CommandParser) -> None:
     _add_option_arguments(
         actions.add_parser(
             "configure",
-            help="set one tenant's weight, rate, burst, parent or backlog quota",
+            help="set one tenant's weight, rate, burst, parent, backlog quota or caps in queues",
             usage="%(prog)s (TENANT | --tenantless) [options]",
         )
     )
@@ -393,10 +401,14 @@ def _add_actions(parser: CommandParser) -> None:
 
 def _add_option_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("values", nargs="*", metavar="TENANT", help="the tenant")
+    readers: dict[str, Any] = {"integer": integer(), "quota": _quota, "queues": _queue_cap}
     for option in CONFIGURABLE:
-        read = {"integer": integer(), "quota": _quota}.get(option.kind, str)
         parser.add_argument(
-            f"--{option.flag}", type=read, metavar=_METAVARS[option.kind], help=option.flag_help
+            f"--{option.flag}",
+            action="append" if option.kind == "queues" else "store",
+            type=readers.get(option.kind, str),
+            metavar=_METAVARS[option.kind],
+            help=option.flag_help,
         )
     parser.add_argument(
         "--reset",
@@ -410,6 +422,13 @@ def _add_option_arguments(parser: ArgumentParser) -> None:
 
 def _quota(text: str) -> int:
     return UNLIMITED if text == UNLIMITED_TEXT else integer()(text)
+
+
+def _queue_cap(text: str) -> tuple[str, int | None]:
+    queue, _, cap = text.rpartition("=")
+    if not queue:
+        raise ArgumentTypeError(f"write QUEUE=N, such as exports=3, not {quoted(text)}")
+    return queue, integer()(cap) if cap else None
 
 
 def _add_pause_arguments(parser: ArgumentParser) -> None:

@@ -100,7 +100,7 @@ def _cells(inspection: Inspection) -> list[object]:
         inspection.unfinished,
         None if wait is None else f"{wait:.1f} s",
         inspection.debt or None,
-        *option_cells(inspection),
+        *option_cells(inspection, inspection.inactive_queue_caps),
         inspection.held_by,
         None if inspection.held_until is None else inspection.held_until.isoformat(timespec="seconds"),
     ]

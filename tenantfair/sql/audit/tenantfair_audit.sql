@@ -75,19 +75,24 @@ CREATE OR REPLACE TRIGGER tenantfair_policy_audit
     );
 
 CREATE OR REPLACE TRIGGER tenantfair_partition_audit
-    AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog ON tenantfair_partition
+    AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog, queue_caps
+    ON tenantfair_partition
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_audit(
-        'limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'own_pause', 'group_key', 'max_backlog'
+        'limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'own_pause', 'group_key', 'max_backlog',
+        'queue_caps'
     );
 
 -- The condition keeps a tenant's first enqueue from calling the function.
 CREATE OR REPLACE TRIGGER tenantfair_partition_audit_insert
     AFTER INSERT ON tenantfair_partition
     FOR EACH ROW
-    WHEN (num_nonnulls(NEW.max_active, NEW.rate, NEW.burst, NEW.group_key, NEW.max_backlog) > 0 OR NEW.weight <> 1 OR NEW.paused)
+    WHEN (
+        num_nonnulls(NEW.max_active, NEW.rate, NEW.burst, NEW.group_key, NEW.max_backlog, NEW.queue_caps) > 0
+        OR NEW.weight <> 1 OR NEW.paused
+    )
     EXECUTE FUNCTION tenantfair_audit(
-        'limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog'
+        'limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog', 'queue_caps'
     );
 
 CREATE OR REPLACE TRIGGER tenantfair_queues_audit

@@ -6,7 +6,7 @@ FROM tenantfair_policy
 UNION ALL
 SELECT 'options', json_build_array(
     scope_key, max_active, weight, rate_micros, burst, paused, group_key, member_turn, queue_turns, admission_epoch,
-    bucket_empty_at
+    queue_caps, bucket_empty_at
 )::text
 FROM tenantfair_partition
 UNION ALL

@@ -112,7 +112,7 @@ BEGIN
             INSERT INTO tenantfair_certify_journal (kind, data)
             SELECT 'options', pg_catalog.json_build_array(
                 scope_key, max_active, weight, rate_micros, burst, paused, group_key, member_turn, queue_turns,
-                admission_epoch, bucket_empty_at
+                admission_epoch, queue_caps, bucket_empty_at
             )
             FROM new_rows;
         WHEN 'loan' THEN

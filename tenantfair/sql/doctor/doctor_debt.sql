@@ -3,10 +3,10 @@ WITH policy AS (
     SELECT max_active, queue_caps FROM tenantfair_policy WHERE id = 1 AND admission_mode = 'tenant_fair'
 ),
 admitted AS (
-    SELECT part.scope_key, part.group_key, part.max_active, run.queue_name, count(*) AS number
+    SELECT part.scope_key, part.group_key, part.max_active, part.queue_caps, run.queue_name, count(*) AS number
     FROM tenantfair_partition AS part
     CROSS JOIN tenantfair_admitted(part.scope_key) AS run
-    GROUP BY part.scope_key, part.group_key, part.max_active, run.queue_name
+    GROUP BY part.scope_key, part.group_key, part.max_active, part.queue_caps, run.queue_name
 ),
 capped (label, number, cap) AS (
     SELECT quote_literal(admitted.scope_key), sum(admitted.number), coalesce(admitted.max_active, policy.max_active)
@@ -25,9 +25,10 @@ capped (label, number, cap) AS (
     SELECT
         quote_literal(admitted.scope_key) || ' in queue ' || quote_literal(admitted.queue_name),
         admitted.number,
-        (policy.queue_caps -> admitted.queue_name)::integer
+        tenantfair_queue_cap(admitted.queue_caps, admitted.queue_name, (policy.queue_caps -> admitted.queue_name)::integer)
     FROM admitted
     CROSS JOIN policy
+    WHERE tenantfair_queue_caps_are_well_formed(admitted.queue_caps)
 )
 SELECT
     'debt' AS kind,

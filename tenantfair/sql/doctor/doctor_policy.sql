@@ -66,8 +66,7 @@ broken AS (
         AND policy.share IN ('starts', 'slots')
         AND tenantfair_rate_is_well_formed(policy.rate, policy.rate_micros, policy.burst)
         AND jsonb_typeof(policy.paused_queues) = 'array'
-        AND jsonb_typeof(policy.queue_caps) = 'object'
-        AND NOT policy.queue_caps @? 'strict $.* ? (@.type() != "number" || @ < 1 || @ > 2147483647)'::jsonpath
+        AND tenantfair_queue_caps_are_well_formed(policy.queue_caps)
     ) IS NOT TRUE
     UNION ALL
     SELECT

@@ -107,7 +107,8 @@ AS $tenantfair_holding_limit$
         UNION ALL
         SELECT
             4, CASE WHEN p_policy.paused_queues ? p_run.queue_name THEN 'paused' ELSE 'at_cap' END, 'queue',
-            (p_policy.queue_caps -> p_run.queue_name)::integer, 'infinity'
+            tenantfair_queue_cap(p_tenant.queue_caps, p_run.queue_name, (p_policy.queue_caps -> p_run.queue_name)::integer),
+            'infinity'
         WHERE tenantfair_queue_room(p_run.scope_key, p_run.queue_name, p_policy) = 0
     ) AS held (rank, reason, owner, cap, opens_at)
     -- An admitted run has its slot and needs no token.

@@ -1,8 +1,12 @@
 -- The most threads that one tenant can get in its own turns: its cap, and where slots are shared at most its weight.
--- No row for the FIFO engine.
+-- The second column has the highest cap in each capped queue. No row for the FIFO engine.
 SELECT
     policy.share,
-    policy.queue_caps::text,
+    (
+        SELECT coalesce(jsonb_object_agg(entry.key, greatest(entry.value::integer, own.cap)), '{}')::text
+        FROM jsonb_each(policy.queue_caps) AS entry
+        CROSS JOIN LATERAL (SELECT max((queue_caps -> entry.key)::integer) FROM tenantfair_partition) AS own (cap)
+    ),
     CASE policy.share
         WHEN 'starts' THEN greatest(policy.max_active, (SELECT max(max_active) FROM tenantfair_partition))
         ELSE (

@@ -38,6 +38,16 @@ SELECT
     partition.paused IS TRUE AS paused,
     partition.paused_until,
     partition.max_backlog,
+    partition.queue_caps::text,
+    policy.queue_caps::text AS default_queue_caps,
+    (
+        SELECT jsonb_object_agg(queue_name, total)::text
+        FROM (
+            SELECT queue_name, count(*) AS total FROM tenantfair_admitted(wanted.scope_key)
+            WHERE policy.queue_caps <> '{}' AND policy.queue_caps ? queue_name
+            GROUP BY queue_name
+        ) AS capped
+    ) AS admitted_by_queue,
     CASE WHEN first_work.is_held THEN first_work.reason END AS held_by,
     CASE WHEN first_work.is_held THEN nullif(first_work.ready_at, 'infinity') END AS held_until,
     (

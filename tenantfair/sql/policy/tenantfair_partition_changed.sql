@@ -14,8 +14,8 @@ BEGIN
         RAISE EXCEPTION 'a weight is 1..256, a burst is 1..100000, and a rate comes with its microseconds per token'
             USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_partition_options', TABLE = 'tenantfair_partition';
     END IF;
-    IF NEW.max_backlog < 1 THEN
-        RAISE EXCEPTION 'a backlog quota is at least 1'
+    IF NEW.max_backlog < 1 OR NOT tenantfair_queue_caps_are_well_formed(NEW.queue_caps) THEN
+        RAISE EXCEPTION 'a backlog quota is at least 1, and so is the cap in each queue'
             USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_partition_options', TABLE = 'tenantfair_partition';
     END IF;
     INSERT INTO tenantfair_nudge (ring_position, scope_key)
@@ -37,7 +37,7 @@ END
 $tenantfair_partition_changed$;
 
 CREATE OR REPLACE TRIGGER tenantfair_partition_changed
-    AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog
+    AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog, queue_caps
     ON tenantfair_partition
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_partition_changed();

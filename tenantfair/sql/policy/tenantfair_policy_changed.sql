@@ -17,8 +17,7 @@ BEGIN
         OR NEW.lease_recovery NOT IN ('automatic', 'manual')
         OR NOT tenantfair_rate_is_well_formed(NEW.rate, NEW.rate_micros, NEW.burst)
         OR jsonb_typeof(NEW.paused_queues) <> 'array'
-        OR jsonb_typeof(NEW.queue_caps) <> 'object'
-        OR NEW.queue_caps @? 'strict $.* ? (@.type() != "number" || @ < 1 || @ > 2147483647)'::jsonpath
+        OR NOT tenantfair_queue_caps_are_well_formed(NEW.queue_caps)
     THEN
         RAISE EXCEPTION 'the share, the lease recovery, the default rate, the paused queues or the queue caps are not valid'
             USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_policy_options', TABLE = 'tenantfair_policy';

@@ -15,6 +15,7 @@ pytest.importorskip("playwright", reason="playwright is not installed")
 from playwright.sync_api import expect
 
 from tests.admin.browser.site import CHROMIUM, MODES, chromium, log_in, serving, show_as, wait_for_work
+from tests.long.processes.stage import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")]
 
@@ -49,6 +50,17 @@ EXPIRE_A_LEASE = """
     SET wake_at = NULL, tenant_admitted_at = now(), claim_token = gen_random_uuid(), claim_attempts = 1,
         claimed_by = 'worker-0', claimed_at = now() - interval '5 minutes', last_attempted_at = now()
     WHERE id = (SELECT id FROM tenantfair_run ORDER BY wake_at DESC NULLS LAST LIMIT 1)
+    RETURNING id
+"""
+HOLD_BACK_A_SLOW_RUN = """
+    WITH entry AS (UPDATE tenantfair_policy SET queue_caps = '{"slow": 16}'),
+    override AS (INSERT INTO tenantfair_partition (scope_key, queue_caps) VALUES ('exporter', '{"slow": 1}'))
+    INSERT INTO tenantfair_run (
+        tenant_id, task_path, queue_name, wake_at, tenant_admitted_at, claim_token, claimed_at
+    )
+    VALUES
+        ('exporter', 'shop.export', 'slow', NULL, now(), gen_random_uuid(), now()),
+        ('exporter', 'shop.export', 'slow', now(), NULL, NULL, NULL)
     RETURNING id
 """
 # The part that books this line waits for the transaction that has inserted it.
@@ -274,6 +286,19 @@ def test_change_a_cap(operator, page, stored):
     operator.click("button", "Save")
 
     assert stored("SELECT max_active FROM tenantfair_partition WHERE scope_key = 'quiet-05'") == 7
+
+
+def test_a_higher_cap_in_a_queue_starts_a_waiting_run_at_once(operator, page, stored):
+    stored(HOLD_BACK_A_SLOW_RUN)
+    operator.open_tenant("exporter")
+    expect(page.get_by_text("Running now: 1. Leave it empty to inherit the default of 16.")).to_be_visible()
+    grants = "SELECT admission_epoch FROM tenantfair_partition WHERE scope_key = 'exporter'"
+    assert stored(grants) == 0
+
+    page.get_by_label("Cap in the queue slow").fill("2")
+    operator.click("button", "Save")
+
+    until(lambda: stored(grants), "the start of the second run")
 
 
 def test_pause_a_tenant(operator, stored):

@@ -179,6 +179,13 @@ def set_options(prefix, tenants):
                 policy.pause(tenant)
 
 
+def set_queue_caps(prefix, tenants, caps):
+    policy.synchronize()
+    with transaction.atomic():
+        for number in range(tenants):
+            policy.configure(f"{prefix}{number}", queue_caps=caps)
+
+
 def prepare(claim_options=()):
     """Apply the settings, vacuum, and pass `claim_options` to every later claim."""
     _claim_options.update(claim_options)

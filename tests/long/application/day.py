@@ -57,7 +57,7 @@ class Customer:
 class Day:
     def __init__(self, fleet, service):
         self.fleet, self.service, self.began = fleet, service, timezone.now()
-        self.flood, self.bystander = Customer(FLOOD, "enterprise"), Customer(BYSTANDER, "free")
+        self.flood, self.bystander = Customer(FLOOD, "pro"), Customer(BYSTANDER, "free")
         self.customers = self.flood, self.bystander
 
     def run(self, seconds):
@@ -101,7 +101,7 @@ class Day:
         self.service.overloaded_for = 8
 
     def downgrade(self):
-        apply_plan(FLOOD, "team")
+        apply_plan(FLOOD, "free")
 
     def restart(self):
         self.fleet.server.restart()

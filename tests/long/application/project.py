@@ -10,12 +10,14 @@ AUTOSCALING = DOCS / "running/deploy.md", "Autoscaling"
 SECTIONS = [
     (ROOT / "README.md", "Quick start"),
     (DOCS / "tasks/tenants.md", "For requests"),
+    (DOCS / "sharing/caps.md", "Caps by plan"),
     (DOCS / "sharing/rates.md", "One limit for all tenants"),
     AUTOSCALING,
 ]
 # What the pages leave to the reader.
 OWN_CODE = {
-    "settings": 'INSTALLED_APPS += ["shop"]\nALLOWED_HOSTS = ["testserver"]\nDEBUG = False',
+    "settings": 'INSTALLED_APPS += ["shop"]\nALLOWED_HOSTS = ["testserver"]\nDEBUG = False\n'
+    'TASKS["default"]["QUEUES"] += ["exports"]\nTENANTFAIR["QUEUE_CAPS"]["exports"] = 1',
     "tenancy": "from tests.long.application.own_code import account_of",
     "outbox": "from tests.long.application.own_code import post",
     "summaries": "from tests.long.application.own_code import call_model",

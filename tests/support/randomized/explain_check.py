@@ -203,17 +203,21 @@ class Trial(TrialClaims):
         (parent_cap,) = self.db.execute(
             "SELECT max_active FROM tenantfair_partition WHERE scope_key = %s", [run.turn]
         ).fetchone()
+        (own_caps,) = self.db.execute(
+            "SELECT queue_caps FROM tenantfair_partition WHERE scope_key = %s", [run.scope_key]
+        ).fetchone()
         assert found.cap == {
             "tenant": run.max_active or self.policy.max_active,
             "parent": parent_cap,
-            "queue": self.policy.queue_caps.get(run.queue_name),
+            "queue": (self.policy.queue_caps | (own_caps or {})).get(run.queue_name),
         }[found.limited_by]  # fmt: skip
         assert found.running >= found.cap
         with self.alone():
             self.lift_limits()
             for cap in (found.running, found.running + 1):
                 if found.limited_by == "queue":
-                    self.claim_domain.options(queue_caps=Jsonb({run.queue_name: cap}))
+                    self.claim_domain.options(queue_caps=Jsonb({run.queue_name: 1}))
+                    self.claim_domain.options(run.scope_key, queue_caps=Jsonb({run.queue_name: cap}))
                 elif found.limited_by == "parent":
                     self.claim_domain.options(run.turn, max_active=cap)
                 else:

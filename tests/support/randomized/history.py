@@ -258,6 +258,7 @@ class History:
             {"max_active": self.chance.choice((None, None, 1, 2, 5, 20))},
             {"weight": self.pick("weights", 1, 2, 3, 10, 256)},
             {"paused": self.pick("pauses", False, False, True)},
+            {"queue_caps": self.pick("queues", None, Jsonb({"mail": 3}), Jsonb({"default": 1, "video": 5}))},
             self.rate(),
         ]
         edit = {name: value for each in self.chance.sample(edits, 2) for name, value in each.items()}

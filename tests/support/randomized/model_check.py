@@ -272,7 +272,7 @@ def admitted_by_limit(domain: model.Domain) -> Counter[tuple[str, int]]:
             tenant = domain.tenants[row.scope]
             counts[f"tenant {row.scope}", tenant.cap or domain.cap] += 1
             if row.queue in domain.queue_caps:
-                counts[f"queue {row.queue} of {row.scope}", domain.queue_caps[row.queue]] += 1
+                counts[f"queue {row.queue} of {row.scope}", domain.queue_cap(row.scope, row.queue)] += 1
             if tenant.group is not None and (cap := domain.tenants[tenant.group].cap):
                 counts[f"group {tenant.group}", cap] += 1
     return counts

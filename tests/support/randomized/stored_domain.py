@@ -17,7 +17,7 @@ _TENANTS = """
     SELECT
         scope_key, ring_position, max_active, weight, rate_micros * interval '1 microsecond', burst,
         paused, group_key, scope_key = ANY (%s), admission_epoch, bucket_empty_at, member_turn, lent_at,
-        joined_turn, coalesce(queue_turns, '{}')
+        joined_turn, coalesce(queue_turns, '{}'), coalesce(queue_caps, '{}')
     FROM tenantfair_partition JOIN tenantfair_schedule USING (scope_key)
 """
 _ROWS = """
@@ -54,7 +54,7 @@ def read_domain(
     )
     tenants = _tuples(session, _TENANTS, list(locked_scopes))
     return model.Domain(
-        tenants={scope: model.Tenant(*rest, _by_set(turns)) for scope, *rest, turns in tenants},
+        tenants={scope: model.Tenant(*rest, _by_set(turns), caps) for scope, *rest, turns, caps in tenants},
         rows=[model.Row(*row) for row in _tuples(session, _ROWS, list(locked_runs))],
         cap=policy.max_active,
         interval=policy.token,

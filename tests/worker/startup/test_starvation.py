@@ -23,6 +23,7 @@ SLOTS = {"SHARE": "slots"}
         (2, {}, {"cap": 9}, None, "lower the cap"),
         (7, {}, {}, ["imports"], "of the queue 'imports' have 4 threads"),
         (7, {"QUEUE_CAPS": {"imports": 3}}, {}, ["imports"], None),
+        (7, {"QUEUE_CAPS": {"imports": 3}}, {"queue_caps": {"imports": 4}}, ["imports"], "may have 4 runs"),
         (100, {"TENANT_MODE": "single"}, {}, None, None),
         (100, SLOTS, {}, None, None),
         (100, SLOTS, {"weight": 7}, None, None),
@@ -36,6 +37,8 @@ def test_the_limits_are_compared_with_all_live_threads(settings, cap, changes, t
     policy.synchronize()
     if "weight" in tenant:
         policy.configure("acme", weight=tenant["weight"])
+    if "queue_caps" in tenant:
+        policy.configure("acme", queue_caps=tenant["queue_caps"])
     if "cap" in tenant:
         policy.put_override("acme", tenant["cap"])
     report_worker(queues=queues)

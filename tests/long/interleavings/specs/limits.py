@@ -87,6 +87,7 @@ CASES = [
         for other in (FINISH, configures("g" if name == "group" else "a", rate="2/h"))
     ),
     tightened("last slot, cap, lowered", SLOTS["cap"], puts_override("a", 1), "a"),
+    tightened("last slot, queue, lowered", SLOTS["queue"], configures("a", queue_caps={"default": 1})),
     tightened("last slot, group, lowered", SLOTS["group"], puts_override("g", 1), "g"),
     tightened("last slot, group, paused", SLOTS["group"], edits("pause", lambda: policy.pause("g"))),
     tightened(

@@ -133,6 +133,18 @@ MUTANTS = (
         "claim/test_limits.py::test_nothing_starts_during_a_pause_and_everything_after_it[queue-queued]",
     ),
     Mutant(
+        "own-queue-cap",
+        "A tenant's own cap in a queue overrides the default.",
+        SqlFunction("tenantfair_queue_cap", "(p_own -> p_queue)::integer", "NULL"),
+        "policy/test_queue_caps.py::test_an_override_holds_above_and_below_the_default",
+    ),
+    Mutant(
+        "inactive-queue-cap",
+        "A tenant's own cap in a queue counts only while the queue has a default.",
+        SqlFunction("tenantfair_queue_cap", "p_default IS NOT NULL", "true"),
+        "doctor/test_scheduling.py::test_debt_in_a_queue_goes_by_the_tenants_own_cap_while_that_is_active",
+    ),
+    Mutant(
         "pause-domain",
         "No run starts while the domain is paused.",
         SqlFunction("tenantfair_run_call", "IF (p_call.policy).paused", "IF false"),

@@ -21,6 +21,9 @@ def act_edit(soak, rng):
             soak.set("cap", tenant, cap, policy.put_override, tenant, cap)
         else:
             soak.set("cap", tenant, DEFAULT_CAP, policy.reset_override, tenant)
+        own = rng.choice([1, 2, None])
+        cap = own or QUEUE_CAPS["imports"]
+        soak.set("cap", f"imports of {tenant}", cap, policy.configure, tenant, queue_caps={"imports": own})
         weight = rng.randint(1, 4)
         soak.set("weight", tenant, weight, policy.configure, tenant, weight=weight)
 

@@ -57,9 +57,9 @@ def tables() -> dict[str, str]:
     from tenantfair.monitoring.prometheus import GAUGES, WANTED
 
     return {
-        "checks": _rows((each.id, each.meaning, each.hint) for each in checks.CHECKS.values()),
+        "checks": _rows((each.id, each.meaning) for each in checks.CHECKS.values()),
         "findings": _rows(
-            (each.id, each.severity.value, each.meaning, each.remedy) for each in doctor.KINDS.values()
+            (each.id, each.severity.value, each.meaning) for each in doctor.KINDS.values()
         ),
         "rules": _rows((each.name.lower(), each.value) for each in certify.Rule),
         "gauges": _rows((each.name, _listed(each.labels), each.help) for each in (*GAUGES, WANTED)),

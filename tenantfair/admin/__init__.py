@@ -20,7 +20,7 @@ from tenantfair.admin.batches import BatchAdmin, BatchAdminMixin
 from tenantfair.admin.dashboard.page import DashboardAdmin, DashboardAdminMixin
 from tenantfair.admin.history import AuditEntryAdmin, AuditEntryAdminMixin
 from tenantfair.admin.leases import LeaseAdmin, LeaseAdminMixin
-from tenantfair.admin.periodic import PeriodicTaskAdmin, PeriodicTaskAdminMixin
+from tenantfair.admin.periodic.page import PeriodicTaskAdmin, PeriodicTaskAdminMixin
 from tenantfair.admin.policy import PolicyAdmin, PolicyAdminMixin
 from tenantfair.admin.queues import QueueAdmin, QueueAdminMixin
 from tenantfair.admin.runs.page import RunAdmin, RunAdminMixin

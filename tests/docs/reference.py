@@ -58,9 +58,7 @@ def tables() -> dict[str, str]:
 
     return {
         "checks": _rows((each.id, each.meaning) for each in checks.CHECKS.values()),
-        "findings": _rows(
-            (each.id, each.severity.value, each.meaning) for each in doctor.KINDS.values()
-        ),
+        "findings": _rows((each.id, each.severity.value, each.meaning) for each in doctor.KINDS.values()),
         "rules": _rows((each.name.lower(), each.value) for each in certify.Rule),
         "gauges": _rows((each.name, _listed(each.labels), each.help) for each in (*GAUGES, WANTED)),
         "counters": _rows(

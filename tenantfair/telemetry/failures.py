@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from tenantfair.telemetry import otel, sentry
 from tenantfair.telemetry.logs import log_safely
-from tenantfair.telemetry.unread import skip_unread_records
 
 # The logger of the task framework in Django, and in the backport.
 FRAMEWORK_LOGGERS: Final = ("django.tasks", "django_tasks")
@@ -36,12 +35,6 @@ def report_failure(
     """
     with sentry.capturing(error, {**extra, "tenant": tenant_id} if sentry.is_enabled() else extra):
         log_safely(logger, level, message, *arguments, exc_info=error, extra=extra)
-
-
-def skip_unread_framework_records() -> None:
-    """Spare the task framework the records of each run that no handler would read."""
-    for name in FRAMEWORK_LOGGERS:
-        skip_unread_records(logging.getLogger(name))
 
 
 def flush_reports(seconds: float) -> None:

@@ -29,7 +29,6 @@ from tenantfair.execution.sessions import pools
 from tenantfair.metrics.exposition import WorkerCollector
 from tenantfair.runs import Outcome
 from tenantfair.runs.notifying.log_facts import run_facts
-from tenantfair.telemetry.failures import skip_unread_framework_records
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.leases import HeldLease
@@ -200,7 +199,6 @@ class Worker:
             preflight.check_queues(self.config)
             preflight.check_reserve(self._whole)
             preflight.check_task_processes(self.config)
-            skip_unread_framework_records()
             serving = self.lifecycle.serving(self.config.pool, self.config.concurrency, self.config.queues)
             share = self.config.concurrency / self._whole.concurrency
             with self._requests, pools.fitted_to(self.config.concurrency, share), serving:

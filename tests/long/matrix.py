@@ -69,7 +69,6 @@ SLICE = (
     "execution/test_frames.py",
     "execution/test_locks.py",
     "execution/test_wrapper.py",
-    "telemetry/test_unread.py",
     "worker/loop",
     "worker/services/test_timeouts.py",
 )

@@ -29,7 +29,7 @@ from django.db import connections
 from tenantfair import frameworks
 from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.sessions import pools
-from tenantfair.telemetry.failures import flush_reports, skip_unread_framework_records
+from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.system.spawning import Program, inherit
 from tenantfair.worker.system.watchdog_process import wants_cpu
@@ -127,7 +127,6 @@ def serve(role: Setup | ServeForks, worker: Connection[Any, Any]) -> NoReturn:
     """Be a task process or the fork server, and then exit."""
     for framework in frameworks.enabled().values():
         framework.preload()
-    skip_unread_framework_records()
     connections.close_all()
     pools.open_on_demand()
     if isinstance(role, Setup):

@@ -106,12 +106,9 @@ def _clean_databases() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
-def _patient_wakeups() -> Iterator[None]:
-    """Keep a starved machine, or the failure of an earlier test, from costing a test its wake-up."""
+def _no_silenced_wakeups() -> None:
+    """Keep an earlier test from costing a test its wake-up."""
     wakeups._silent_until.clear()
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(wakeups, "_PATIENCE_SECONDS", 10)
-        yield
 
 
 @pytest.fixture(autouse=True)

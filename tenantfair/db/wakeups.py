@@ -14,13 +14,14 @@ import math
 import time
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
-from typing import Final
+from typing import Any, Final
 
 from django.db import connections, transaction
 from django.utils import timezone
+from psycopg.pq import PipelineStatus, TransactionStatus
 
 from tenantfair.conf import get_settings
-from tenantfair.db import internals, unawaited
+from tenantfair.db import internals
 from tenantfair.sql import statement
 from tenantfair.telemetry.logs import EventLog
 
@@ -29,8 +30,6 @@ log = EventLog(logging.getLogger("tenantfair.wakeups"))
 # After a wake-up, a process sends no other for this long. Workers poll once more when that time has passed.
 SPACING_SECONDS: Final = 0.01
 _AFTER_FAILURE_SECONDS: Final = 1.0
-# Longer than the statement's own wait for a lock.
-_PATIENCE_SECONDS: Final = 0.5
 
 # By alias, until when this process sends nothing. It has no lock: a race only sends one wake-up more.
 _silent_until: Final[dict[str, float]] = {}
@@ -87,17 +86,24 @@ class _Hint:
 
 def _send(alias: str) -> None:
     connection, now = connections[alias], time.monotonic()
-    if now < _silent_until.get(alias, -math.inf) or not unawaited.is_free(connection.connection):
+    if now < _silent_until.get(alias, -math.inf) or not _is_free(connection.connection):
         return
     _silent_until[alias] = now + SPACING_SECONDS
     try:
         # Tells Django of an error, so that it does not keep a lost connection for the next request.
         with connection.wrap_database_errors:
-            unawaited.execute(connection.connection, statement("wakeup_send"), seconds=_PATIENCE_SECONDS)
-    except Exception as error:  # polling finds the work
+            # Not through Django's cursor, or the number of a request's queries would depend on the clock.
+            connection.connection.execute(statement("wakeup_send"), prepare=False)
+    except Exception:  # polling finds the work
         _silent_until[alias] = time.monotonic() + _AFTER_FAILURE_SECONDS
-        if isinstance(error, TimeoutError):
-            message = "The database has not answered a wake-up for %g s; the caller goes on"
-            log.warning("connection_deaf", message, _PATIENCE_SECONDS)
-        else:
-            log.debug("wakeup_failed", "a wake-up was not sent", exc_info=True)
+        log.debug("wakeup_failed", "a wake-up was not sent", exc_info=True)
+
+
+def _is_free(session: Any) -> bool:
+    """Return whether a statement on `session` would be a transaction of its own."""
+    return (
+        session is not None
+        and session.autocommit
+        and session.info.transaction_status == TransactionStatus.IDLE
+        and session.info.pipeline_status == PipelineStatus.OFF
+    )

@@ -1,4 +1,4 @@
-"""A wake-up goes out on the caller's connection. It never holds the caller up for long, or harms it."""
+"""A wake-up goes out on the caller's connection. It waits for no lock for long, and harms no caller."""
 
 from contextlib import contextmanager
 from types import SimpleNamespace
@@ -6,24 +6,21 @@ from types import SimpleNamespace
 import psycopg
 import pytest
 from asgiref.sync import async_to_sync
-from django.db import OperationalError, close_old_connections, connection, transaction
+from django.db import close_old_connections, connection, transaction
 
 from tenantfair import runs
 from tenantfair.backend import for_tenant
-from tenantfair.db import prepared, unawaited, wakeups
+from tenantfair.db import wakeups
 from tenantfair.models import Run
-from tenantfair.worker.connections.own import WorkerConnections
 from tests.support import tasks
 from tests.support.db.domains import scratch_domain
 from tests.support.db.notifications import Ear
 from tests.support.db.rows import connect
-from tests.support.db.threads import until_someone_waits_for
 from tests.support.factories import policy_in_force
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
 LOCKED = "PERFORM pg_advisory_xact_lock(22)"
-SILENT = f"SET LOCAL lock_timeout = 0; {LOCKED}"
 FULL = "RAISE program_limit_exceeded"
 
 
@@ -39,11 +36,6 @@ def clock(monkeypatch):
 def ear():
     with connect() as session:
         yield Ear(session)
-
-
-@pytest.fixture
-def impatient(monkeypatch):
-    monkeypatch.setattr(wakeups, "_PATIENCE_SECONDS", 0.01)
 
 
 def enqueue():
@@ -68,7 +60,7 @@ def notifying(trouble):
         other.execute("SELECT pg_advisory_lock(22)")
         connection.connection.execute("SET search_path = public, pg_catalog")
         try:
-            yield other
+            yield
         finally:
             other.execute("DROP FUNCTION public.pg_notify")
 
@@ -138,6 +130,14 @@ def test_without_autocommit_a_block_notifies_once_that_is_on_again(ear):
     assert ear.heard() == [""]
 
 
+def test_a_hook_begins_no_transaction_in_a_block_that_has_sent_nothing(django_capture_on_commit_callbacks):
+    with transaction.atomic():
+        with django_capture_on_commit_callbacks(execute=True):
+            wakeups.request()
+
+        assert value("SHOW lock_timeout") == "0"
+
+
 def test_a_pipeline_of_the_caller_is_left_alone(caplog):
     connection.ensure_connection()
     with connection.connection.pipeline():
@@ -167,57 +167,6 @@ def test_a_wake_up_that_cannot_be_sent_harms_no_enqueue(trouble, ear, clock, cap
     assert ear.heard() == []
 
 
-def in_a_block():
-    with transaction.atomic():
-        return value("SELECT 7")
-
-
-@pytest.mark.parametrize("next_use", [lambda: value("SELECT 7"), in_a_block], ids=["query", "atomic"])
-def test_a_caller_leaves_a_silent_server_and_keeps_its_session(next_use, ear, impatient, caplog):
-    with connection.cursor() as cursor:
-        cursor.execute("DECLARE kept CURSOR WITH HOLD FOR SELECT 8")
-    lock = connection.connection.lock
-    with notifying(SILENT) as holder:
-        enqueue()
-        assert not unawaited.is_free(connection.connection)
-        until_someone_waits_for(holder, holder)
-
-    assert (next_use(), value("FETCH kept")) == (7, 8)
-    assert connection.connection.lock is lock
-    assert [record.event for record in caplog.records] == ["connection_deaf"]
-    assert ear.heard() == [""]
-
-
-def test_a_late_error_does_not_reach_the_next_query(impatient):
-    with notifying(f"{SILENT}; {FULL}"):
-        enqueue()
-
-    assert Run.objects.count() == 1
-
-
-def test_a_late_answer_does_not_reach_a_prepared_statement_of_a_worker(impatient):
-    own = WorkerConnections("default", "tested")
-    own.probe()
-    with own.own() as mine:
-        prepared.fetch(mine, "SELECT 7")
-        with notifying(SILENT):
-            wakeups.request()
-
-        assert prepared.fetch(mine, "SELECT 7")[1] == [(7,)]
-
-
-def test_an_interrupted_wake_up_leaves_the_session_usable(monkeypatch):
-    def interrupt(*_):
-        raise KeyboardInterrupt
-
-    with notifying(SILENT), monkeypatch.context() as patch:
-        patch.setattr(unawaited, "_wait", interrupt)
-        with pytest.raises(KeyboardInterrupt):
-            enqueue()
-
-    assert Run.objects.count() == 1
-
-
 def test_a_connection_that_a_wake_up_finds_lost_is_not_kept_for_the_next_request():
     with notifying("PERFORM pg_terminate_backend(pg_backend_pid())"):
         connection.close_at = None
@@ -225,16 +174,6 @@ def test_a_connection_that_a_wake_up_finds_lost_is_not_kept_for_the_next_request
     close_old_connections()
 
     assert Run.objects.count() == 1
-
-
-def test_a_connection_that_is_lost_with_a_late_answer_fails_as_any_other(impatient):
-    pid = value("SELECT pg_backend_pid()")
-    with notifying(SILENT), connect() as other:
-        enqueue()
-        other.execute("SELECT pg_terminate_backend(%s, 30000)", [pid])
-
-    with pytest.raises(OperationalError):
-        value("SELECT 1")
 
 
 def test_the_callers_own_notifications_are_kept(ear):

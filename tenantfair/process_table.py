@@ -1,4 +1,4 @@
-"""Finds and kills processes by Linux's table of them. Without /proc the table is empty.
+"""Finds, examines and kills processes.
 
 The watchdog uses this too, so it must not import Django.
 """
@@ -9,18 +9,17 @@ import os
 import signal
 import time
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
+
+import psutil
+from psutil import Process
 
 # The environment variable by which a descendant is recognised after its parent has ended.
 MARK: Final = "TENANTFAIR_STARTED_BY"
 # The marks of this interpreter begin with it. A successor may have the same process id.
 MARK_PREFIX: Final = os.urandom(4).hex()
-# In a PID namespace that has not mounted its own /proc, the numbers there are those of other processes.
-EXISTS: Final = os.path.exists("/proc/self/stat") and os.readlink("/proc/self") == str(os.getpid())
-# PF_KTHREAD, among the flags of a process.
-_KERNEL_THREAD: Final = 0x00200000
 # On a busy machine, a process may wait long for the processor while its program is loaded.
 _LOADING_SECONDS: Final = 1.0
 # A killed process ends at once, unless it waits for a device or returns much memory.
@@ -28,48 +27,48 @@ _DYING_SECONDS: Final = 1.0
 _DYING_STEP_SECONDS: Final = 0.002
 
 
-class Process(NamedTuple):
-    """A process that has not ended. `started` tells it from a later one with the same id."""
-
-    pid: int
-    started: int
-    parent: int
-    # 0 if the session began outside this PID namespace.
-    session: int
-
-
 def new_mark() -> str:
     """Return the mark for one process and its descendants."""
     return MARK_PREFIX + os.urandom(8).hex()
 
 
-def pids() -> set[int]:
-    """Return the ids of all processes."""
-    return {int(name) for name in os.listdir("/proc") if name.isdigit()} if EXISTS else set()
-
-
 def read(pid: int) -> Process | None:
-    """Return the process `pid`, or None if it has ended."""
-    if not (fields := _status(pid)):
-        return None
-    return Process(pid, started=int(fields[19]), parent=int(fields[1]), session=int(fields[3]))
+    """Return the process `pid`, or None if it has ended. It never equals a later one with the same id."""
+    with suppress(psutil.Error):
+        if _status(pid) not in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD):
+            return Process(pid)
+    return None
+
+
+def cpu_time(pid: int) -> float | None:
+    """Return the seconds of CPU time that a process has used, or None if it has ended."""
+    with suppress(psutil.Error):
+        return sum(Process(pid).cpu_times()[:2])
+    return None
+
+
+def is_stopped(pid: int) -> bool:
+    """Return whether a signal or a debugger has stopped a process."""
+    return _status(pid) in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
+
+
+def wants_cpu(pid: int) -> bool:
+    """Return whether a process's main thread runs, or waits for the CPU."""
+    return _status(pid) == psutil.STATUS_RUNNING
 
 
 class Table:
     """The processes at this moment, without those in `older`. With `session`, only that session's."""
 
     def __init__(self, older: Collection[int], session: int | None) -> None:
-        self._processes = {
-            pid: process
-            for pid in pids().difference(older)
-            if (process := read(pid)) and session in (None, process.session)
-        }
+        pids = (pid for pid, _, its in _memberships() if pid not in older and session in (None, its))
+        self._processes = sorted(filter(None, map(read, pids)), key=Process.create_time)
         self._by_parent: defaultdict[int, list[Process]] = defaultdict(list)
         self._by_mark: defaultdict[str, list[Process]] = defaultdict(list)
-        for process in sorted(self._processes.values(), key=lambda each: (each.started, each.pid)):
-            self._by_parent[process.parent].append(process)
-            mark = (b"\0" + _environment(process.pid)).partition(b"\0%s=" % MARK.encode())[2]
-            self._by_mark[os.fsdecode(mark.partition(b"\0")[0])].append(process)
+        for process in self._processes:
+            with suppress(psutil.Error):  # it has ended, or belongs to another user
+                self._by_parent[process.ppid()].append(process)
+                self._by_mark[_mark(process)].append(process)
 
     def marks(self, prefix: str) -> list[str]:
         """Return the marks that begin with `prefix`."""
@@ -77,8 +76,7 @@ class Table:
 
     def family(self, root: Process | None, mark: str) -> list[Process]:
         """Return `root`, the processes that carry `mark`, and all their descendants, parents first."""
-        now = None if root is None else self._processes.get(root.pid)
-        found = [now] if root and now and now.started == root.started else []
+        found = [process for process in self._processes if process == root]
         found += self._by_mark[mark]
         family: dict[int, Process] = {}
         for process in found:
@@ -107,18 +105,13 @@ def kill_marked(prefix: str, session: int) -> None:
 
 def kill_led_by(leaders: Collection[int]) -> None:
     """Kill the process groups and sessions of `leaders`, and wait until they have ended."""
+    for leader in leaders:
+        with suppress(OSError):  # none of its processes is left
+            os.killpg(leader, signal.SIGKILL)
     give_up_at = time.monotonic() + _DYING_SECONDS
     while time.monotonic() < give_up_at:
-        left = []
-        for leader in leaders:
-            with suppress(OSError):  # none of its processes is left
-                os.killpg(leader, signal.SIGKILL)
-                left.append(leader)
-        if EXISTS:
-            # Unlike the signal, this does not count processes that only wait to be reaped.
-            found = (pid for pid in pids() if any(int(each) in leaders for each in _status(pid)[2:4]))
-            left = list(filter(_signal, found))
-        if not left:
+        found = (pid for pid, group, session in _memberships() if group in leaders or session in leaders)
+        if not [pid for pid in found if read(pid) and _signal(pid)]:
             return
         time.sleep(_DYING_STEP_SECONDS)
 
@@ -132,33 +125,28 @@ def _signal(pid: int) -> bool:
     return True
 
 
-def _environment(pid: int) -> bytes:
-    """Return the environment of a process. It reads as empty while a program is loaded."""
+def _memberships() -> Iterator[tuple[int, int, int]]:
+    """Yield the id of each process, with those of its group and its session."""
+    # To the system, 0 means this process. macOS lists its kernel under that id.
+    for pid in filter(None, psutil.pids()):
+        with suppress(OSError):  # it has ended
+            yield pid, os.getpgid(pid), os.getsid(pid)
+
+
+def _mark(process: Process) -> str:
+    """Return the mark of a process. Its environment and arguments read as empty while a program is loaded."""
     give_up_at = time.monotonic() + _LOADING_SECONDS
-    while time.monotonic() < give_up_at:
-        before = _code_address(pid)
-        environment = _file(pid, "environ")
-        if environment != b"" or (before != 0 and before == _code_address(pid)):
-            return environment or b""
+    # A thread of the kernel has no memory, and never gets a program.
+    while process.memory_info().vms and time.monotonic() < give_up_at:
+        arguments, environment = process.cmdline(), process.environ()
+        if environment or (arguments and arguments == process.cmdline()):
+            return environment.get(MARK, "")
         time.sleep(0.001)
-    return b""
+    return ""
 
 
-def _code_address(pid: int) -> int | None:
-    """Return where the program of a process begins: 0 while it is loaded, and None if it has none."""
-    fields = _status(pid)
-    return int(fields[23]) if fields and not int(fields[6]) & _KERNEL_THREAD else None
-
-
-def _status(pid: int) -> list[bytes]:
-    """Return the fields of a process from its state on, or none if it has ended."""
-    # The name, in parentheses, may hold anything.
-    fields = (_file(pid, "stat") or b"").rpartition(b")")[2].split()
-    return fields if fields and fields[0] not in (b"Z", b"X") else []
-
-
-def _file(pid: int, name: str) -> bytes | None:
-    if EXISTS:
-        with suppress(OSError), open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
-            return file.read()
-    return None
+def _status(pid: int) -> str:
+    try:
+        return Process(pid).status()
+    except psutil.Error:
+        return psutil.STATUS_DEAD

@@ -1,79 +1,74 @@
-"""A process is recognised by its mark, in any session and however long its program takes to load."""
+"""A process is recognised by its mark, however long its program takes to load."""
 
+import os
 import subprocess
-import threading
 from functools import partial
+from unittest.mock import Mock
 
+import psutil
 import pytest
 
 from tenantfair import process_table
-from tenantfair.worker.system.watchdog_process import exists
 
-PID = 4711
+start = partial(subprocess.Popen, ["cat"], stdin=subprocess.PIPE, process_group=0)
 
 
-class Proc:
-    """The files of one process, whose program is loaded until its environment has been read `reads` times."""
-
-    def __init__(self, environment: bytes, reads: int, session: int = 1, flags: int = 0) -> None:
-        self._environment, self._loading, self.reads = environment, reads, 0
-        self._status = b"(sh) R 1 1 %d 0 -1 %d%s" % (session, flags, b" 1" * 16)
-
-    def read(self, pid: int, name: str) -> bytes:
-        is_loading = self.reads < self._loading
-        if name == "environ":
-            self.reads += 1
-            return b"" if is_loading else self._environment
-        return b"%d %s %d" % (pid, self._status, 0 if is_loading else 4096)
+@pytest.fixture(autouse=True)
+def patient(monkeypatch):
+    monkeypatch.setattr(process_table, "_LOADING_SECONDS", 3600)
+    monkeypatch.setattr(process_table, "_DYING_SECONDS", 3600)
 
 
 @pytest.fixture
-def proc(monkeypatch):
-    def install(environment, **options):
-        files = Proc(environment, **options)
-        monkeypatch.setattr(process_table, "_LOADING_SECONDS", 600)
-        monkeypatch.setattr(process_table, "pids", lambda: {PID})
-        monkeypatch.setattr(process_table, "_file", files.read)
-        return files
-
-    return install
+def child(monkeypatch):
+    """The only process in the table. It has the mark "ours"."""
+    with start(env={process_table.MARK: "ours"}) as process:
+        monkeypatch.setattr(psutil, "pids", lambda: [process.pid])
+        yield process
 
 
-def test_a_process_is_found_when_its_program_has_loaded(proc):
-    proc(b"A=b\0TENANTFAIR_STARTED_BY=ours\0", reads=50)
-
-    assert [each.pid for each in process_table.Table((), None).family(None, "ours")] == [PID]
+def marked(session=None):
+    return [each.pid for each in process_table.Table((), session).family(None, "ours")]
 
 
-def test_a_process_is_found_when_its_session_began_outside_the_pid_namespace(proc):
-    proc(b"TENANTFAIR_STARTED_BY=ours\0", reads=0, session=0)
-
-    assert [each.pid for each in process_table.Table((), 0).family(None, "ours")] == [PID]
-
-
-def test_a_kernel_thread_is_not_waited_for(proc):
-    files = proc(b"", reads=50, session=0, flags=0x208040)
-
-    assert process_table.Table((), None).family(None, "ours") == []
-    assert files.reads == 1
+def answer(monkeypatch, **methods):
+    """Let each of the `methods` of a process give its answers in turn. One more call fails."""
+    for name, answers in methods.items():
+        monkeypatch.setattr(psutil.Process, name, Mock(side_effect=answers))
 
 
-def test_an_empty_environment_is_not_waited_for(proc):
-    files = proc(b"", reads=0)
-
-    assert process_table.Table((), None).family(None, "ours") == []
-    assert files.reads == 1
+def test_a_process_is_found_in_its_session_and_in_no_other(child):
+    assert (marked(), marked(os.getsid(0)), marked(child.pid)) == ([child.pid], [child.pid], [])
 
 
-@pytest.mark.parametrize("has_proc", sorted({False, process_table.EXISTS}))
-def test_a_group_has_ended_when_its_killing_returns_and_others_are_spared(monkeypatch, has_proc):
-    monkeypatch.setattr(process_table, "EXISTS", has_proc)
-    monkeypatch.setattr(process_table, "_DYING_SECONDS", 600)
-    start = partial(subprocess.Popen, ["cat"], stdin=subprocess.PIPE, process_group=0)
+@pytest.mark.parametrize("arguments", [[[]], [["sh"], []], [["sh"], ["cat"]]], ids=str)
+def test_a_process_is_found_when_its_program_has_loaded(child, monkeypatch, arguments):
+    answer(monkeypatch, cmdline=[*arguments, ["cat"]], environ=[{}, {process_table.MARK: "ours"}])
+
+    assert marked() == [child.pid]
+
+
+def test_a_process_is_found_when_its_session_began_outside_the_pid_namespace(child, monkeypatch):
+    monkeypatch.setattr(os, "getsid", lambda _: 0)
+
+    assert marked(0) == [child.pid]
+
+
+def test_a_kernel_thread_is_not_waited_for(child, monkeypatch):
+    answer(monkeypatch, memory_info=[Mock(vms=0)], cmdline=[[]], environ=[{}])
+
+    assert marked() == []
+
+
+def test_an_empty_environment_is_not_waited_for(child, monkeypatch):
+    answer(monkeypatch, cmdline=[["cat"], ["cat"]], environ=[{}])
+
+    assert marked() == []
+
+
+def test_a_group_has_ended_when_its_killing_returns_and_others_are_spared():
     with start() as killed, start() as spared:
-        threading.Thread(target=killed.wait).start()
-
         process_table.kill_led_by([killed.pid])
 
-        assert not exists(killed.pid)
+        assert (process_table.read(killed.pid), process_table.read(spared.pid).pid) == (None, spared.pid)
     assert (killed.returncode, spared.returncode) == (-9, 0)

@@ -110,7 +110,7 @@ def _popen(start: Callable[..., None], handle: subprocess.Popen[Any], /, *args: 
     is_on_own_loop = caller == "asyncio.unix_events" and owner.control.loop_thread == threading.get_ident()
     is_private = is_on_own_loop or caller == "subprocess"
     with processes.starting(owner, handle, is_private=is_private) as mark:
-        if process_table.EXISTS and len(args) <= _ENV_POSITION:
+        if len(args) <= _ENV_POSITION:
             given = os.environ if kwargs.get("env") is None else kwargs["env"]
             kwargs["env"] = {**given, process_table.MARK: mark}
         start(handle, *args, **kwargs)

@@ -12,18 +12,20 @@ import threading
 import traceback
 import weakref
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from multiprocessing.process import BaseProcess
 from types import FrameType
 from typing import Any, Final
+
+import psutil
 
 from tenantfair import process_table
 from tenantfair.core import errors
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
-from tenantfair.process_table import Process, Table
+from tenantfair.process_table import Table
 
 Handle = subprocess.Popen[Any] | BaseProcess
 _WAITS: Final = ("Popen.wait", "Popen.communicate")
@@ -40,7 +42,7 @@ class Child:
     # No other run can use it: the task never saw the handle, as with `subprocess.run()`, or awaits its end.
     is_private: bool
     mark: str = field(default_factory=process_table.new_mark)
-    root: Process | None = None
+    root: psutil.Process | None = None
 
 
 @dataclass(slots=True)
@@ -61,7 +63,7 @@ def starting(owner: Owner, handle: Handle, *, is_private: bool = False) -> Itera
     """Note the process that `handle` starts in the block. Yield the mark for its environment."""
     child = Child(weakref.ref(handle), owners.helpers.get(threading.get_ident()), is_private)
     # Before the start, because the task may be interrupted at any point.
-    started = _started.get(owner) or _started.setdefault(owner, _Started(process_table.pids()))
+    started = _started.get(owner) or _started.setdefault(owner, _Started(set(psutil.pids())))
     started.children.append(child)
     try:
         yield child.mark
@@ -113,7 +115,7 @@ def any_left(owner: Owner) -> bool:
     if (started := _started.get(owner)) is None:
         return False
     table = Table(started.older, None)
-    return any(_runs(child) or table.family(child.root, child.mark) for child in started.children)
+    return any(table.family(child.root, child.mark) for child in started.children)
 
 
 def end(owner: Owner, *, is_normal: bool) -> None:
@@ -135,8 +137,7 @@ def kill_all() -> None:
     """Kill the processes of running attempts, and those of earlier ones that are not detached."""
     running = [child for owner in list(_started) for child in started_by(owner)]
     _kill(running + _abandoned, (), detached_too=True)
-    if process_table.EXISTS:
-        process_table.kill_marked(process_table.MARK_PREFIX, os.getsid(0))
+    process_table.kill_marked(process_table.MARK_PREFIX, os.getsid(0))
 
 
 def forget() -> None:
@@ -153,28 +154,8 @@ def _private(children: Collection[Child]) -> list[Child]:
 
 def _kill(children: Collection[Child], older: Collection[int], *, detached_too: bool) -> None:
     """Kill `children` with their descendants. A detached process is one in another session."""
-    if process_table.EXISTS:
-        roots = [(child.root, child.mark) for child in children]
-        process_table.kill(roots, older, None if detached_too else os.getsid(0))
-    else:
-        _kill_by_handle(children, detached_too=detached_too)
-
-
-def _kill_by_handle(children: Collection[Child], *, detached_too: bool) -> None:
-    for child in filter(_runs, children):
-        with suppress(OSError, ValueError):  # it has ended just now
-            if (handle := child.handle()) is None or handle.pid is None:
-                continue
-            if detached_too or os.name != "posix" or os.getsid(handle.pid) == os.getsid(0):
-                handle.kill()
-
-
-def _runs(child: Child) -> bool:
-    # The standard library keeps the handle of a process for as long as that runs.
-    handle = child.handle()
-    if handle is None or _pid(handle) is None:
-        return False
-    return handle.is_alive() if isinstance(handle, BaseProcess) else handle.poll() is None
+    roots = [(child.root, child.mark) for child in children]
+    process_table.kill(roots, older, None if detached_too else os.getsid(0))
 
 
 def _pid(handle: Handle) -> int | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import socket
+import sys
 from dataclasses import replace
 from typing import Final
 
@@ -33,6 +34,9 @@ def require_posix() -> None:
         raise ConfigurationError(
             "a worker needs a POSIX system, such as Linux or macOS. On Windows, run it in WSL or a container"
         )
+    # Another namespace's /proc has other numbers, by which a worker would kill the wrong processes.
+    if sys.platform == "linux" and os.path.realpath("/proc/self") != f"/proc/{os.getpid()}":
+        raise ConfigurationError("a worker needs the /proc of its own PID namespace. Mount it")
 
 
 def limit_to_pools(config: WorkerConfig) -> WorkerConfig:

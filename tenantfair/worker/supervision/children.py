@@ -16,7 +16,6 @@ from tenantfair import process_table
 from tenantfair.process_kinds import Kind
 from tenantfair.worker.system.lease_table import ALIVE_AT, FROZEN_SECONDS, LOST_AT, LeaseTable
 from tenantfair.worker.system.spawning import Program
-from tenantfair.worker.system.watchdog_process import is_stopped
 
 if TYPE_CHECKING:  # the supervisor runs without Django
     from tenantfair.frameworks import Phase
@@ -182,7 +181,7 @@ class Child:
         is_silent = 0 < self._alive_at == before and not is_excused
         # Count checks and not time: if the whole container was paused, the worker is not frozen.
         self._silent_checks = self._silent_checks + 1 if is_silent else 0
-        if self._silent_checks * CHECK_SECONDS > FROZEN_SECONDS and is_stopped(self.pid):
+        if self._silent_checks * CHECK_SECONDS > FROZEN_SECONDS and process_table.is_stopped(self.pid):
             self._silent_checks = 0
         return self._silent_checks * CHECK_SECONDS > FROZEN_SECONDS
 

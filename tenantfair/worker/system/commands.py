@@ -9,18 +9,15 @@ import os
 import re
 import sys
 import tempfile
-import time
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Final
 
-from tenantfair import process_table
+import psutil
+
 from tenantfair.worker.system.spawning import Program
 
 _resolved = cache(os.path.realpath)
-# How long ago the command is taken to have started, where the system does not tell.
-_LOADING_SECONDS: Final = 60.0
 
 
 def is_own_command_line() -> bool:
@@ -89,7 +86,7 @@ def passes_on_temporary_path() -> bool:
         with suppress(OSError):
             status = os.stat(path)
             # `tempfile` gives nobody else any access.
-            if not status.st_mode & 0o077 and time.time() - status.st_ctime <= _seconds_since_start():
+            if not status.st_mode & 0o077 and status.st_ctime >= psutil.Process().create_time():
                 return True
     return False
 
@@ -102,18 +99,13 @@ def without_project(module: str) -> Program:
 
 
 def _original_environment() -> dict[str, str] | None:
+    # Not psutil's `environ()`, which turns the carriage returns in a value into line feeds.
     with suppress(OSError):
         entries = os.fsdecode(Path("/proc/self/environ").read_bytes()).removesuffix("\0").split("\0")
         # setproctitle overwrites this memory with its padding.
         if all("=" in entry[1:] for entry in entries):
             return dict(entry.split("=", 1) for entry in reversed(entries))
     return None
-
-
-def _seconds_since_start() -> float:
-    if sys.platform == "linux" and (own := process_table.read(os.getpid())):
-        return time.clock_gettime(time.CLOCK_BOOTTIME) - own.started / os.sysconf("SC_CLK_TCK")
-    return _LOADING_SECONDS
 
 
 def _script() -> str:

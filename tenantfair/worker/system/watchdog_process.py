@@ -4,6 +4,8 @@ It reads its configuration as one line of JSON. Further lines are parameters for
 renews if the worker's last renewal is more than one and a half intervals old and the worker has used CPU time
 since the last check, and connects only then. For a supervisor, which has no connection, it also notes when a
 frozen worker has lost a run, and renews the leases of a dead worker until its runs are settled.
+
+Most watchdogs never act, so psutil and psycopg are imported only when one does. That saves megabytes in each.
 """
 
 import json
@@ -15,7 +17,6 @@ import time
 from contextlib import suppress
 from typing import Any
 
-from tenantfair import process_table
 from tenantfair.worker.system.lease_table import (
     ALIVE_AT,
     FROZEN_SECONDS,
@@ -79,43 +80,58 @@ class _Watch:
         self._table = LeaseTable(*given["table"])
         self._connection: Any = None
         self._failing = False
+        # The worker's CPU time at the last check of this silence, and when the next renewal is due.
+        self._used: float | None = None
+        self._due = 0.0
 
     def run(self, lines: _Lines) -> None:
-        interval, used = self._given["interval"], cpu_time(self._worker)
-        due = time.monotonic() + interval
-        while lines.wait(min(due - time.monotonic(), _CHECK_SECONDS)) and os.getppid() == self._worker:
+        step = min(self._given["interval"] / 4, _CHECK_SECONDS)
+        while lines.wait(step) and os.getppid() == self._worker:
             while lines.pending:
                 self._params = json.loads(lines.pending.pop(0))
             if self._given["supervisor"]:
                 self._check_freeze()
-            if time.monotonic() >= due:
-                due = time.monotonic() + interval
-                before, used = used, cpu_time(self._worker)
-                if time.monotonic() - self._table[RENEWED_AT] > _SILENCE * interval and used != before:
-                    self._query(self._given["sql"], self._table.rows())
+            self._renew_if_silent()
         if rows := self._table.rows():
+            from tenantfair import process_table
+
             # The worker has died, and may have no supervisor to clean up.
             process_table.kill_led_by({row.group for row in rows if row.group})
             process_table.kill_marked(*self._given["leftovers"])
             if self._given["supervisor"]:
                 self._renew_until_settled(rows)
 
+    def _renew_if_silent(self) -> None:
+        interval, now = self._given["interval"], time.monotonic()
+        if now - self._table[RENEWED_AT] <= _SILENCE * interval:
+            self._used = None
+        elif now >= self._due and (rows := self._table.rows()):
+            from tenantfair.process_table import cpu_time
+
+            before, self._used = self._used, cpu_time(self._worker)
+            if before not in (None, self._used):
+                self._due = now + interval
+                self._query(self._given["sql"], rows)
+
     def _renew_until_settled(self, rows: list[Row]) -> None:
         """Keep the leases for the settler, which may need longer to load the project than they have left."""
         interval, deadline = self._given["interval"], time.monotonic() + SETTLING_SECONDS
         due = self._table[RENEWED_AT] + _SILENCE * interval
-        while (
-            time.monotonic() < deadline and exists(self._given["supervisor"]) and not self._table[IS_SETTLED]
-        ):
+        while time.monotonic() < deadline and self._has_supervisor() and not self._table[IS_SETTLED]:
             if time.monotonic() >= due:
                 due = time.monotonic() + interval
                 self._query(self._given["sql"], rows)
             time.sleep(_CHECK_SECONDS / 5)
 
+    def _has_supervisor(self) -> bool:
+        from tenantfair.process_table import read
+
+        return read(self._given["supervisor"]) is not None
+
     def _check_freeze(self) -> None:
         if time.monotonic() - self._table[ALIVE_AT] < FROZEN_SECONDS:
             self._table[LOST_AT] = 0.0
-        elif not exists(self._given["supervisor"]):
+        elif not self._has_supervisor():
             # The command was killed. Its worker cannot notice that, and would keep its leases for ever.
             os.killpg(self._worker, signal.SIGKILL)
         elif not self._table[LOST_AT]:
@@ -127,9 +143,9 @@ class _Watch:
         """Run a statement on `leases` and return its rows; None if it has failed."""
         if not leases:
             return []
-        import psycopg  # noqa: PLC0415 - most watchdogs never connect
+        import psycopg
 
-        from tenantfair.db.deadlines import Deadline  # noqa: PLC0415
+        from tenantfair.db.deadlines import Deadline
 
         try:
             if self._connection is None:
@@ -159,42 +175,3 @@ class _Watch:
     def _print(self, message: str) -> None:
         with suppress(OSError):
             print(f"tenantfair watchdog of worker {self._worker}: {message}", file=sys.stderr, flush=True)  # noqa: T201
-
-
-def cpu_time(pid: int) -> str:
-    """Return the CPU time that a process has used, in the system's own format."""
-    return _status(pid, slice(11, 13), "time")
-
-
-def is_stopped(pid: int) -> bool:
-    """Return whether a signal or a debugger has stopped a process."""
-    return _status(pid, slice(1), "state").startswith(("T", "t"))
-
-
-def wants_cpu(pid: int) -> bool:
-    """Return whether a process's main thread runs, or waits for the CPU."""
-    return _status(pid, slice(1), "state").startswith("R")
-
-
-def exists(pid: int) -> bool:
-    """Return whether a process exists and has not ended."""
-    try:
-        os.kill(pid, 0)
-    except OSError as error:
-        return isinstance(error, PermissionError)
-    return not process_table.EXISTS or process_table.read(pid) is not None
-
-
-def _status(pid: int, fields: slice, keyword: str) -> str:
-    """Return `fields` of /proc/PID/stat, counted from the state; without that file, `keyword` of ps."""
-    try:
-        with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as stat:
-            # The name, in parentheses, may hold anything.
-            return " ".join(stat.read().rpartition(")")[2].split()[fields])
-    except OSError:
-        import subprocess  # noqa: PLC0415 - it takes memory, and Linux does not need it
-
-        command = ["ps", "-o", f"{keyword}=", "-p", str(pid)]
-        with suppress(OSError):  # a small image has no ps
-            return subprocess.run(command, check=False, capture_output=True, text=True).stdout.strip()  # noqa: S603
-        return ""

@@ -23,16 +23,17 @@ from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Any, Final, NamedTuple, NoReturn
 
+import psutil
 from django.core.cache import caches
 from django.db import connections
 
 from tenantfair import frameworks
 from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.sessions import pools
+from tenantfair.process_table import wants_cpu
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.system.spawning import Program, inherit
-from tenantfair.worker.system.watchdog_process import wants_cpu
 from tenantfair.worker.task_processes.child import Child
 from tenantfair.worker.task_processes.messages import (
     EXIT_SECONDS,
@@ -203,7 +204,7 @@ def _keeps_native_threads() -> bool:
 
 
 def _thread_count() -> int:
-    return len(os.listdir("/proc/self/task"))
+    return psutil.Process().num_threads()
 
 
 def _receive(connection: Connection[Any, Any], seconds: float | None) -> Any:

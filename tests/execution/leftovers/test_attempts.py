@@ -16,9 +16,9 @@ from tenantfair import runs
 from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.execution.leftovers import attempts as ending
+from tenantfair.process_table import read
 from tenantfair.worker import Worker
 from tenantfair.worker.services import timeouts
-from tenantfair.worker.system.watchdog_process import exists
 from tests.execution.leftovers.rig import wait
 from tests.support.worker_parts import running, until
 
@@ -38,7 +38,7 @@ def _cleared():
 @task
 def sleep_in_a_process():
     with subprocess.Popen(["sleep", "90"]) as process:
-        COPIES.append(sum(map(exists, PIDS)) + 1)
+        COPIES.append(sum(read(pid) is not None for pid in PIDS) + 1)
         PIDS.append(process.pid)
         process.wait()
 
@@ -50,7 +50,7 @@ AWAITED = []
 @task
 async def await_a_process():
     process = await asyncio.create_subprocess_exec("sleep", "90")
-    COPIES.append(sum(map(exists, PIDS)) + 1)
+    COPIES.append(sum(read(pid) is not None for pid in PIDS) + 1)
     PIDS.append(process.pid)
     AWAITED.append(process)
     await process.wait()
@@ -68,7 +68,7 @@ def test_a_retry_after_a_time_limit_never_runs_beside_the_earlier_process(settin
         until(lambda: runs.get(run_id).state == "failed", "the run fails")
 
     assert COPIES == [1, 1]
-    assert not any(map(exists, PIDS))
+    assert not any(map(read, PIDS))
     while AWAITED:
         AWAITED.pop()._transport.close()  # or asyncio warns of the killed process in a later test
 
@@ -83,7 +83,7 @@ def test_the_processes_of_an_abandoned_thread_end(settings, monkeypatch):
         (pid,) = until(lambda: PIDS, "the process starts")
         runs.cancel(run_id)
 
-        until(lambda: not exists(pid), "the process ends")
+        until(lambda: not read(pid), "the process ends")
 
 
 JOBS = SimpleNamespace()

@@ -20,13 +20,11 @@ import pytest
 from tenantfair import process_table
 from tenantfair.execution.leftovers import processes
 from tenantfair.runs import Retry
-from tenantfair.worker.system.watchdog_process import exists
 from tests.execution.leftovers.rig import wait
 from tests.execution.steps import async_step, step
 from tests.support.worker_parts import until
 
 pytestmark = [
-    pytest.mark.skipif(not process_table.EXISTS, reason="there is no /proc"),
     pytest.mark.filterwarnings("ignore::ResourceWarning"),
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
     pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning"),
@@ -54,7 +52,7 @@ class Sleeper:
     @property
     def is_running(self) -> bool:
         assert self._pid is not None
-        return exists(self._pid)
+        return process_table.read(self._pid) is not None
 
     def end(self) -> None:
         if self._pid is not None and self.is_running:
@@ -250,28 +248,6 @@ def test_a_stop_spares_the_processes_of_the_host_and_of_another_attempt(attempts
         pooled.end()
         direct.end()
         attempts.result()
-
-
-@pytest.mark.slow
-def test_without_proc_a_direct_child_is_still_killed_and_a_detached_one_spared(
-    attempts, make_sleeper, monkeypatch
-):
-    monkeypatch.setattr(process_table, "EXISTS", False)
-    blocking, detached = make_sleeper(), make_sleeper()
-
-    def forget():
-        subprocess.Popen(detached.argv, start_new_session=True)
-        detached.until_started()
-
-    held = attempts.start(lambda: subprocess.call(blocking.argv))
-    blocking.until_started()
-    (started,) = processes._started.values()
-    until(lambda: started.children[0].handle().pid, "the task knows of it")
-    attempts.stop(held)
-    attempts.run(forget)
-
-    until(lambda: not blocking.is_running, "it has ended")
-    assert detached.is_running
 
 
 def test_commands_give_a_task_what_they_give_any_program(attempts):

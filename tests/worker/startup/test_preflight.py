@@ -1,5 +1,7 @@
 """Rules about settings that only a starting worker can check."""
 
+import os
+import sys
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -96,3 +98,11 @@ def test_a_worker_with_green_sockets_refuses_to_start(monkeypatch, module):
         Worker(until_idle=True).run()
 
     assert runs.get(run_id).state == "queued"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has PID namespaces")
+def test_a_worker_refuses_the_processes_of_another_namespace(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("os.getpid", os.getppid)
+        with pytest.raises(ConfigurationError, match="/proc of its own PID namespace"):
+            Worker()

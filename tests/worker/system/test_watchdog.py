@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from tenantfair.models import Run
+from tenantfair.process_table import cpu_time
 from tenantfair.worker.connections.own import WorkerConnections
 from tenantfair.worker.system.watchdog import Watchdog
-from tenantfair.worker.system.watchdog_process import cpu_time
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force
 from tests.support.worker_parts import until
 
@@ -46,6 +46,13 @@ def test_cpu_time_grows_for_a_process_that_computes_and_stands_for_a_stopped_one
         stopped = cpu_time(process.pid)
 
         assert [cpu_time(process.pid) for _ in range(50)] == [stopped] * 50
+
+
+def test_a_watchdog_starts_without_the_libraries_that_take_megabytes() -> None:
+    code = "import sys, tenantfair.worker.system.watchdog_process; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+
+    assert {"django", "psutil", "psycopg"}.isdisjoint(loaded)
 
 
 @pytest.mark.slow

@@ -49,8 +49,10 @@ class WorkerConfig:
     metrics_address: tuple[str, int] | None
     on_event: Callable[..., None] | None = None
     queues: tuple[str, ...] | None = None
-    # None stands for the default, "small" or "auto": see `reserve_under()`.
+    # None stands for the setting. Only `reserve_under()` says how many threads that makes.
     reserve: int | None = None
+    # How many threads were asked for, if Django's connection pool serves fewer.
+    limited_from: int | None = None
     max_rss: int | None = None
     event_loop: bool = False
     # The process exists for this worker, and may be ended to stop a task.
@@ -98,21 +100,29 @@ class WorkerConfig:
         """The most leases on one database: a task and a deferred outcome per thread, and those ahead."""
         return 2 * self.concurrency + self.most_ahead
 
-    def reserve_under(self, share: Share) -> int:
-        """Return how many threads are not lent while `share` is in force, whichever worker has set it."""
-        if share != "slots":
-            return 0
+    @property
+    def wanted_reserve(self) -> int | str | None:
+        """The option `reserve`, or else the setting."""
         if self.reserve is not None:
             return self.reserve
-        if not self.settings.has_tenants:
+        return self.settings.reserve if self.settings.has_tenants else 0
+
+    def reserve_under(self, share: Share) -> int:
+        """Return how many threads are not lent under `share`. One more thread never leaves fewer to lend."""
+        threads, wanted = self.concurrency, self.wanted_reserve
+        if share != "slots" or self.part == "lender":
             return 0
+        if self.part == "reserve":
+            return threads
+        if isinstance(wanted, int):
+            # The concurrency for which the number was chosen. `check_reserve()` refuses one that fills it.
+            meant = max(self.limited_from or threads, 0 if self.reserve else self.settings.concurrency)
+            return wanted if wanted >= meant else min(wanted, max(threads // 2, wanted * threads // meant))
         # An idle thread costs nothing, but a process pool is sized by the machine's cores and memory.
-        if self.settings.reserve == "auto" and self.pool == "threads":
-            return min(self.concurrency // 2, _MOST_AUTOMATIC_RESERVE)
-        if self.settings.reserve == "small" and self.pool == "threads":
-            kept = math.ceil(self.concurrency / _THREADS_PER_SMALL_RESERVE)
-            return min(kept, self.concurrency - 1, _MOST_AUTOMATIC_RESERVE)
-        return 0 if self.concurrency < _FEWEST_FOR_RESERVE else max(self.concurrency // 10, 1)
+        if wanted is None or self.pool == "processes":
+            return 0 if threads < _FEWEST_FOR_RESERVE else max(threads // 10, 1)
+        kept = threads // 2 if wanted == "auto" else math.ceil(threads / _THREADS_PER_SMALL_RESERVE)
+        return min(kept, threads - 1, _MOST_AUTOMATIC_RESERVE)
 
     def naming_database(self, alias: str | None = None) -> AbstractContextManager[None]:
         """Return a context in which this thread's log records name `alias`, by default `using`."""

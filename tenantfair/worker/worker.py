@@ -112,11 +112,6 @@ class Worker:
         names = validate_queues(queues)
         given = [using] if isinstance(using, str) else list(using or ())
         aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or settings.aliases
-        if reserve is None and settings.has_tenants and isinstance(settings.reserve, int):
-            reserve = settings.reserve
-            if concurrency and concurrency <= reserve < settings.concurrency:
-                # The setting was chosen for a larger worker.
-                reserve = reserve * concurrency // settings.concurrency or None
         config = WorkerConfig(
             settings=settings,
             using=aliases[0],

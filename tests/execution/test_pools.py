@@ -132,7 +132,7 @@ def test_a_lower_concurrency_lowers_the_reserve_in_proportion(pooled):
 
     config = Worker(concurrency=10, reserve=4).config
 
-    assert (config.concurrency, config.reserve) == (3, 1)
+    assert (config.concurrency, config.reserve_under("slots")) == (3, 1)
 
 
 def test_a_small_pool_of_another_alias_does_not_hold_back_tasks_that_never_use_it(pooled):

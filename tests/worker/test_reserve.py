@@ -12,6 +12,7 @@ from tenantfair import policy, runs
 from tenantfair.claim import claim_due
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.execution.sessions import pools
 from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tenantfair.worker.startup import preflight
@@ -151,11 +152,28 @@ def test_the_reserve_follows_the_share_in_force(settings, own, newer, kept):
     assert [before, state.threads.kept] == kept
 
 
-@pytest.mark.parametrize(("concurrency", "kept"), [(None, 10), (40, 10), (10, 5), (3, 1), (1, 0)])
-def test_a_worker_too_small_for_the_setting_reserves_the_same_fraction(settings, concurrency, kept):
-    settings.TENANTFAIR = {"CONCURRENCY": 20, "RESERVE": 10}
+@pytest.mark.parametrize(
+    ("number", "kept"),
+    [(3, [0, 1, 3, 3, 3, 3, 3]), (10, [0, 1, 5, 5, 9, 10, 10]), (15, [0, 2, 7, 8, 14, 15, 15])],
+)
+def test_a_smaller_worker_gives_the_setting_half_its_threads_or_the_same_fraction(settings, number, kept):
+    settings.TENANTFAIR = {"CONCURRENCY": 20, "RESERVE": number}
 
-    assert Worker(concurrency=concurrency).config.reserve_under("slots") == kept
+    configs = [Worker(concurrency=threads).config for threads in (1, 3, 10, 11, 19, 20, 40)]
+
+    assert [config.reserve_under("slots") for config in configs] == kept
+
+
+@pytest.mark.parametrize("pool_size", [8, 1000])
+@pytest.mark.parametrize("number", [1, 3, 10, 19])
+def test_with_a_number_more_threads_never_give_a_lone_tenant_fewer(settings, monkeypatch, number, pool_size):
+    settings.TENANTFAIR = {"CONCURRENCY": 20, "RESERVE": number}
+    monkeypatch.setattr(pools, "stated_sizes", lambda: {"default": pool_size})
+
+    configs = [Worker(concurrency=threads).config for threads in range(1, 50)]
+
+    lent = [config.concurrency - config.reserve_under("slots") for config in configs]
+    assert (lent[0], lent) == (1, sorted(lent))
 
 
 @pytest.mark.parametrize(

@@ -413,7 +413,7 @@ def _add_flags(parser: CommandParser) -> None:
         type=integer(0, 999),
         metavar="N",
         help='keep N threads from tenants above their share; needs TENANTFAIR["SHARE"] = "slots"'
-        " (default: RESERVE, scaled down if --concurrency leaves no room for it. That is one thread in"
+        " (default: RESERVE, scaled down for a small --concurrency. That is one thread in"
         " seven, and at most ten. For a process pool, a tenth of four or more threads, and at least one)",
     )
     parser.add_argument(

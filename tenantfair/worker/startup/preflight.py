@@ -61,10 +61,7 @@ def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
             f" {config.concurrency}. Set 'max_size' in DATABASES[{alias!r}]['OPTIONS']['pool'] to"
             f" {config.concurrency}, or start the worker with --concurrency {size}",
         )
-    # A reserve that was too large before stays so, and `check_reserve()` refuses it.
-    if (reserve := config.reserve) and reserve < config.concurrency:
-        reserve = min(max(reserve * threads // config.concurrency, 1), threads - 1)
-    return replace(config, concurrency=threads, reserve=reserve)
+    return replace(config, concurrency=threads, limited_from=config.concurrency)
 
 
 def check_task_processes(config: WorkerConfig) -> None:
@@ -148,23 +145,24 @@ def check_queues(config: WorkerConfig) -> None:
 
 def check_reserve(config: WorkerConfig) -> None:
     """Raise `ConfigurationError` for a reserve that would have no effect or leave no thread to lend."""
-    if not config.reserve:
+    kept = config.reserve_under("slots")
+    if not (kept and isinstance(config.wanted_reserve, int)):
         return
-    name = 'TENANTFAIR["RESERVE"] =' if config.reserve == config.settings.reserve else "--reserve"
+    name = 'TENANTFAIR["RESERVE"] =' if config.reserve is None else "--reserve"
     if config.settings.engine != "tenant_fair" or config.settings.share != "slots":
         raise ConfigurationError(
-            f"{name} {config.reserve} keeps threads from tenants above their share, so it needs"
+            f"{name} {config.wanted_reserve} keeps threads from tenants above their share, so it needs"
             ' TENANTFAIR["SHARE"] = "slots" and the engine "tenant_fair"'
         )
-    if config.reserve >= config.concurrency:
+    if kept >= config.concurrency:
         raise ConfigurationError(
-            f"{name} {config.reserve} must be below the concurrency, which is {config.concurrency}"
+            f"{name} {kept} must be below the concurrency, which is {config.concurrency}"
         )
-    if 2 * config.reserve > config.concurrency:
+    if 2 * kept > config.concurrency:
         _warn(
             config,
-            f"the reserve is {config.reserve} of {config.concurrency} threads, so a lone tenant gets only"
-            f' {config.concurrency - config.reserve}. Lower it, or set TENANTFAIR["RESERVE"] = "small"',
+            f"the reserve is {kept} of {config.concurrency} threads, so a lone tenant gets only"
+            f' {config.concurrency - kept}. Lower it, or set TENANTFAIR["RESERVE"] = "small"',
         )
 
 

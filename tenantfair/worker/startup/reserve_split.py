@@ -27,9 +27,7 @@ def part_of(whole: WorkerConfig, place: Place) -> WorkerConfig:
     kept = whole.reserve_under(whole.settings.share)
     if place.is_reserve:
         # After a reload there may be no reserve. The supervisor then ends this worker.
-        threads = max(kept, 1) * processes
-        own = preflight.limit_to_pools(replace(whole, concurrency=threads))
-        own = replace(own, part="reserve", reserve=own.concurrency)
+        own = preflight.limit_to_pools(replace(whole, part="reserve", concurrency=max(kept, 1) * processes))
     elif (
         whole.settings.reserve_process
         and whole.pool == "threads"
@@ -37,7 +35,7 @@ def part_of(whole: WorkerConfig, place: Place) -> WorkerConfig:
         # Without --processes, that is an exact number of starts for the whole command.
         and (whole.max_tasks is None or place.processes)
     ):
-        own = replace(whole, part="lender", concurrency=whole.concurrency - kept, reserve=0)
+        own = replace(whole, part="lender", concurrency=whole.concurrency - kept)
     else:
         return replace(whole, command_size=processes)
     return replace(own, command_size=processes + 1, board=ReserveBoard(place.board, whole.aliases))

@@ -17,7 +17,7 @@ def warning(config: WorkerConfig) -> str | None:
     if not config.settings.has_tenants or not (rows := database.rows("largest_tenant")):
         return None
     ((share, queue_caps, largest),) = rows
-    if share == "slots" and config.reserve == 0:
+    if share == "slots" and config.wanted_reserve == 0:
         return None  # the operator lets any tenant borrow every thread
     if share == "slots" and not config.reserve_under(share):
         return (

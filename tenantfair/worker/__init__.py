@@ -2,7 +2,7 @@
 
 From top to bottom, each module imports only those below it:
 
-    supervision/  the supervisor, the worker's process, and the settler
+    supervision/  the roles of a process: the supervisor, a worker, or the settler
     worker        the main thread: starts, supervises and drains
     runtime       the services of one database, started and stopped together
     services/     the threads
@@ -23,7 +23,8 @@ from typing import TYPE_CHECKING, Any
 from tenantfair.worker.system.exit_codes import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
 
 if TYPE_CHECKING:
-    from tenantfair.worker.worker import Worker, default_worker_id
+    from tenantfair.worker.config import default_worker_id
+    from tenantfair.worker.worker import Worker
 
 __all__ = ["EXIT_DRAINED", "EXIT_FORCED", "EXIT_UNDRAINED", "EXIT_UNFIT", "Worker", "default_worker_id"]
 
@@ -31,5 +32,6 @@ __all__ = ["EXIT_DRAINED", "EXIT_FORCED", "EXIT_UNDRAINED", "EXIT_UNFIT", "Worke
 def __getattr__(name: str) -> Any:
     # On first use, because the supervisor and the watchdog import this package without Django.
     if name in __all__:
-        return getattr(import_module("tenantfair.worker.worker"), name)
+        module = "worker" if name == "Worker" else "config"
+        return getattr(import_module(f"{__name__}.{module}"), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

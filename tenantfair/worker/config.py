@@ -5,13 +5,20 @@ from __future__ import annotations
 import logging
 import math
 import os
-from collections.abc import Callable
+import secrets
+import socket
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import timedelta
 from pathlib import Path
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
-from tenantfair.conf import Pool, Settings, Share
+from tenantfair import databases
+from tenantfair.claim.claiming import validate_queues, validate_reserve
+from tenantfair.conf import Pool, Settings, Share, get_settings
+from tenantfair.core import values
+from tenantfair.core.task_options import Seconds
 from tenantfair.telemetry.logs import EventLog, naming_database
 from tenantfair.worker.system.reserve_board import ReserveBoard
 
@@ -30,32 +37,41 @@ def worker_log(worker_id: str) -> EventLog:
     return EventLog(logger, worker_id=worker_id)
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class WorkerConfig:
-    """Worker options, with defaults filled in from settings. Times are seconds."""
+def default_worker_id() -> str:
+    """Return `host:pid:random`, at most the 63 bytes that PostgreSQL keeps of an application's name."""
+    host = socket.gethostname().encode("ascii", "replace").decode()
+    tail = f":{os.getpid()}:{secrets.token_hex(2)}"
+    return host[: 63 - len(tail)] + tail
 
-    settings: Settings
-    # Each database has its own copy, with its alias here. The worker's own has the first of `aliases`.
-    using: str
-    aliases: tuple[str, ...]
-    concurrency: int
-    interval: float
-    drain_timeout: float
-    worker_id: str
-    until_idle: bool
-    max_tasks: int | None
-    listen: bool
-    health_file: Path | None
-    metrics_address: tuple[str, int] | None
+
+class Place(NamedTuple):
+    """A worker's place under its supervisor: the board's descriptor, `--processes`, and its own job."""
+
+    board: int
+    processes: int | None
+    is_reserve: bool
+
+
+@dataclass(frozen=True, kw_only=True)
+class WorkerOptions:
+    """The arguments of `Worker`, which describes them. Where there is a setting, None stands for it."""
+
+    using: str | Iterable[str] | None = None
+    concurrency: int | None = None
+    interval: Seconds | None = None
+    drain_timeout: Seconds | None = None
+    worker_id: str | None = None
+    until_idle: bool = False
+    max_tasks: int | None = None
+    listen: bool | None = None
+    health_file: Path | None = None
+    metrics_address: tuple[str, int] | None = None
     on_event: Callable[..., None] | None = None
-    queues: tuple[str, ...] | None = None
-    # None stands for the setting. Only `reserve_under()` says how many threads that makes.
+    queues: Iterable[str] | None = None
     reserve: int | None = None
-    # How many threads were asked for, if Django's connection pool serves fewer.
-    limited_from: int | None = None
     max_rss: int | None = None
-    event_loop: bool = False
-    # The process exists for this worker, and may be ended to stop a task.
+    event_loop: bool | None = None
+    # The rest is for the command. The process exists for this worker, and may be ended to stop a task.
     owns_process: bool = False
     # The process that replaces this one when it ends.
     supervisor_pid: int | None = None
@@ -63,13 +79,57 @@ class WorkerConfig:
     began_at: float | None = None
     # Whether the command has other workers.
     has_siblings: bool = False
-    # How many workers the command has, with this one and the reserve.
-    command_size: int = 1
     pool: Pool = "threads"
     # After how many tasks a task process is replaced.
     process_max_tasks: int | None = None
     # Whether a change of code restarts the worker.
     reloads: bool = False
+    place: Place | None = field(default=None, compare=False)
+
+    def resolved(self) -> WorkerConfig:
+        """Check these options, and fill in the settings."""
+        settings, queues = get_settings(), validate_queues(self.queues)
+        given = [self.using] if isinstance(self.using, str) else list(self.using or ())
+        aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or settings.aliases
+        filled = {
+            "using": aliases[0],
+            "concurrency": self.concurrency or settings.concurrency,
+            "interval": _seconds(self.interval, settings.poll_interval, "interval"),
+            "drain_timeout": _seconds(self.drain_timeout, settings.drain_timeout, "drain_timeout"),
+            "worker_id": self.worker_id or default_worker_id(),
+            "listen": settings.listen if self.listen is None else self.listen,
+            "queues": None if queues is None else tuple(sorted(set(queues))),
+            "reserve": None if self.reserve is None else validate_reserve(self.reserve),
+            "event_loop": settings.event_loop if self.event_loop is None else self.event_loop,
+        }
+        return WorkerConfig(settings=settings, aliases=aliases, **vars(self) | filled)
+
+
+def _seconds(value: Seconds | None, default: float, what: str) -> float:
+    if value is None:
+        return default
+    return values.seconds(value, what=what) if isinstance(value, timedelta | str) else value
+
+
+@dataclass(frozen=True, kw_only=True)
+class WorkerConfig(WorkerOptions):
+    """The options in force, with narrower types. Times are seconds."""
+
+    settings: Settings
+    aliases: tuple[str, ...]
+    # Each database has its own copy, with its alias here. The worker's own has the first of `aliases`.
+    using: str
+    concurrency: int
+    interval: float
+    drain_timeout: float
+    worker_id: str
+    listen: bool
+    queues: tuple[str, ...] | None
+    event_loop: bool
+    # How many threads were asked for, if Django's connection pool serves fewer.
+    limited_from: int | None = None
+    # How many workers the command has, with this one and the reserve.
+    command_size: int = 1
     # Both are set if the command's reserve has a process of its own.
     part: Literal["lender", "reserve"] | None = None
     board: ReserveBoard | None = None
@@ -103,9 +163,8 @@ class WorkerConfig:
     @property
     def wanted_reserve(self) -> int | str | None:
         """The option `reserve`, or else the setting."""
-        if self.reserve is not None:
-            return self.reserve
-        return self.settings.reserve if self.settings.has_tenants else 0
+        setting = self.settings.reserve if self.settings.has_tenants else 0
+        return setting if self.reserve is None else self.reserve
 
     def reserve_under(self, share: Share) -> int:
         """Return how many threads are not lent under `share`. One more thread never leaves fewer to lend."""

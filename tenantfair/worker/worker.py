@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 import math
-import os
-import secrets
-import socket
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
-from datetime import timedelta
-from pathlib import Path
-from typing import Final
+from typing import Any, Concatenate, Final, ParamSpec
 from uuid import UUID
 
 from django.db import connections
 
-from tenantfair import databases, frameworks, metrics
-from tenantfair.claim.claiming import validate_queues, validate_reserve
-from tenantfair.conf import Pool, get_settings
-from tenantfair.core import values
-from tenantfair.core.task_options import Seconds
+from tenantfair import frameworks, metrics
 from tenantfair.db import Database
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution.locations import UNKNOWN
@@ -29,7 +20,7 @@ from tenantfair.execution.sessions import pools
 from tenantfair.metrics.exposition import WorkerCollector
 from tenantfair.runs import Outcome
 from tenantfair.runs.notifying.log_facts import run_facts
-from tenantfair.worker.config import WorkerConfig, worker_log
+from tenantfair.worker.config import WorkerOptions, worker_log
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.runtime import Runtime
@@ -45,6 +36,8 @@ from tenantfair.worker.system.project_metrics import open_server
 from tenantfair.worker.system.signals import StopRequests
 from tenantfair.worker.task_processes.launcher import Launcher
 
+_P = ParamSpec("_P")
+
 _SUPERVISE_SECONDS: Final = 1.0
 _DRAIN_STEP_SECONDS: Final = 0.05
 # How long the threads of a drained worker get to end: the rest of the drain timeout, within these bounds.
@@ -54,11 +47,11 @@ _LONGEST_CLOSING: Final = 5.0
 _CUT_OFF_SECONDS: Final = 4.0
 
 
-def default_worker_id() -> str:
-    """Return `host:pid:random`, at most the 63 bytes that PostgreSQL keeps of an application's name."""
-    host = socket.gethostname().encode("ascii", "replace").decode()
-    tail = f":{os.getpid()}:{secrets.token_hex(2)}"
-    return host[: 63 - len(tail)] + tail
+def _takes_arguments_of(
+    _: Callable[_P, object],
+) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, _P], None]]:
+    """Give type checkers the signature of a method that passes its arguments on."""
+    return lambda method: method
 
 
 class Worker:
@@ -74,75 +67,21 @@ class Worker:
 
     It also ends once its process has more than `max_rss` bytes resident. A task that cannot be stopped is
     left to its thread, unless the worker `owns_process`: then `run()` returns after the other tasks, and the
-    caller must end the process. The arguments from `owns_process` on are for the command.
+    caller must end the process.
 
     `on_event(name, **facts)` is told of `run_settled` and `run_poisoned`. A time that is None means what the
     settings say.
     """
 
-    def __init__(
-        self,
-        *,
-        using: str | Iterable[str] | None = None,
-        concurrency: int | None = None,
-        interval: Seconds | None = None,
-        drain_timeout: Seconds | None = None,
-        worker_id: str | None = None,
-        until_idle: bool = False,
-        max_tasks: int | None = None,
-        listen: bool | None = None,
-        health_file: Path | None = None,
-        metrics_address: tuple[str, int] | None = None,
-        on_event: Callable[..., None] | None = None,
-        queues: Iterable[str] | None = None,
-        reserve: int | None = None,
-        max_rss: int | None = None,
-        event_loop: bool | None = None,
-        owns_process: bool = False,
-        supervisor_pid: int | None = None,
-        began_at: float | None = None,
-        has_siblings: bool = False,
-        pool: Pool = "threads",
-        process_max_tasks: int | None = None,
-        reloads: bool = False,
-        place: reserve_split.Place | None = None,
-    ) -> None:
+    @_takes_arguments_of(WorkerOptions)
+    def __init__(self, **options: Any) -> None:
         preflight.require_posix()
-        settings = get_settings()
-        names = validate_queues(queues)
-        given = [using] if isinstance(using, str) else list(using or ())
-        aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or settings.aliases
-        config = WorkerConfig(
-            settings=settings,
-            using=aliases[0],
-            aliases=aliases,
-            concurrency=concurrency or settings.concurrency,
-            interval=settings.poll_interval if interval is None else _seconds(interval, "interval"),
-            drain_timeout=settings.drain_timeout
-            if drain_timeout is None
-            else _seconds(drain_timeout, "drain_timeout"),
-            worker_id=worker_id or default_worker_id(),
-            until_idle=until_idle,
-            max_tasks=max_tasks,
-            listen=settings.listen if listen is None else listen,
-            health_file=health_file,
-            metrics_address=metrics_address,
-            on_event=on_event,
-            queues=None if names is None else tuple(sorted(set(names))),
-            reserve=None if reserve is None else validate_reserve(reserve),
-            max_rss=max_rss,
-            event_loop=settings.event_loop if event_loop is None else event_loop,
-            owns_process=owns_process,
-            supervisor_pid=supervisor_pid,
-            began_at=began_at,
-            has_siblings=has_siblings,
-            pool=pool,
-            process_max_tasks=process_max_tasks,
-            reloads=reloads,
+        given = WorkerOptions(**options)
+        whole = self._whole = preflight.limit_to_pools(given.resolved())
+        self.config = reserve_split.part_of(whole, whole.place) if whole.place else whole
+        self._has_drain_timeout = (
+            given.drain_timeout is not None or "DRAIN_TIMEOUT" not in whole.settings.automatic
         )
-        self._whole = preflight.limit_to_pools(config)
-        self.config = reserve_split.part_of(self._whole, place) if place else self._whole
-        self._has_drain_timeout = drain_timeout is not None or "DRAIN_TIMEOUT" not in settings.automatic
         # Set once `run()` has ended.
         self.finished = threading.Event()
         # For the command: when a drain has to end by `time.monotonic()`, and what is told how many seconds
@@ -165,11 +104,6 @@ class Worker:
         # One for each database that is served. The list is replaced whole, because other threads read it.
         self._runtimes: list[Runtime] = []
         self._metrics_server: MetricsServer | None = None
-
-    @property
-    def plan(self) -> WorkerConfig:
-        """The earlier name of `config`."""
-        return self.config
 
     def run(self) -> int:
         """Work until stopped, and return the exit code.
@@ -516,10 +450,6 @@ class Worker:
             runtime.finish(is_clean=is_clean)
         for runtime in self._runtimes:
             runtime.reporter.wait_until_finished()
-
-
-def _seconds(value: Seconds, what: str) -> float:
-    return values.seconds(value, what=what) if isinstance(value, timedelta | str) else value
 
 
 def _until(deadline: float) -> float:

@@ -10,7 +10,7 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection
 
-from tenantfair.management.commands import tenantfair_prune, tenantfair_worker
+from tenantfair.management.commands import tenantfair_prune
 from tenantfair.models import Run
 from tests.support.db.domains import another_vendor
 from tests.support.factories import policy_in_force, run_in
@@ -104,7 +104,7 @@ def test_a_worker_that_reloads_exits_78_for_settings_that_cannot_work(
     broken: dict[str, Any], settings: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     settings.TENANTFAIR = broken
-    monkeypatch.setattr(tenantfair_worker, "Reloader", pytest.fail)
+    monkeypatch.setattr("tenantfair.worker.supervision.roles.Reloader", pytest.fail)
 
     code, said = refused("tenantfair_worker", "--reload")
 

@@ -17,14 +17,14 @@ from tenantfair.conf import get_settings
 from tenantfair.runs import Outcome
 from tenantfair.signals import claim_observed
 from tenantfair.worker import Worker
-from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.config import Place, WorkerConfig
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.services.executor import Executor
-from tenantfair.worker.startup.reserve_split import Place, part_of
+from tenantfair.worker.startup.reserve_split import part_of
 from tenantfair.worker.system.signals import StopRequests
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 

@@ -14,9 +14,9 @@ from tenantfair import claim, runs
 from tenantfair.db import Database
 from tenantfair.models import Run
 from tenantfair.worker import Worker
+from tenantfair.worker.config import Place
 from tenantfair.worker.fleet import Fleet, Peers, read_peers
 from tenantfair.worker.services import maintenance, reporter
-from tenantfair.worker.startup.reserve_split import Place
 from tenantfair.worker.system.shared_files import open_shared_file
 from tests.support.db.many_databases import east  # noqa: F401 - a fixture
 from tests.support.factories import policy_in_force, worker_status

@@ -1,4 +1,4 @@
-"""Computes the queues of a worker that serves all but some."""
+"""Computes the queues that a worker's flags choose."""
 
 from __future__ import annotations
 
@@ -10,7 +10,27 @@ from django.core.exceptions import ImproperlyConfigured
 from tenantfair import frameworks
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import task_backends
+from tenantfair.core.values import listed_queues
 from tenantfair.exceptions import ConfigurationError
+
+
+def chosen(named: str | list[str] | None, excluded: str | list[str] | None) -> list[str] | None:
+    """Return the queues that `--queue` and `--exclude-queue` choose, or None for all."""
+    names = _names(named)
+    if others := _names(excluded):
+        return all_but(others)
+    return None if named is None or "*" in set(names) - listed_queues() else names
+
+
+def _names(given: str | list[str] | None) -> list[str]:
+    """Split at commas, except the name of a declared queue. `call_command()` may pass on one string."""
+    names, listed = [], listed_queues()
+    for text in [given] if isinstance(given, str) else given or []:
+        parts = [text] if text in listed else [part.strip() for part in text.split(",")]
+        if not all(part in {"*", *listed} or (part and "*" not in part) for part in parts):
+            raise ConfigurationError(f"{text!r} is not a queue's name, a list such as 'a,b', or '*' for all")
+        names += parts
+    return names
 
 
 def all_but(excluded: Collection[str]) -> list[str]:

@@ -3,22 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import Final
 
-from tenantfair.worker.config import WorkerConfig
+from tenantfair.worker.config import Place, WorkerConfig
 from tenantfair.worker.startup import preflight
 from tenantfair.worker.system.reserve_board import ReserveBoard
 
 # A lender keeps one thread while the reserve is in use.
 _FEWEST_TO_LEND: Final = 2
-
-
-class Place(NamedTuple):
-    """A worker's place under its supervisor: the board's descriptor, `--processes`, and its own job."""
-
-    board: int
-    processes: int | None
-    is_reserve: bool
 
 
 def part_of(whole: WorkerConfig, place: Place) -> WorkerConfig:

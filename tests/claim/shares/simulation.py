@@ -15,7 +15,7 @@ from django.test import override_settings
 
 from tenantfair import policy
 from tenantfair.claim import claim_due
-from tenantfair.worker.startup.reserve_split import Place
+from tenantfair.worker.config import Place
 from tenantfair.worker.system.shared_files import open_shared_file
 from tests.support.claims import at, clear
 from tests.support.worker_parts import DispatcherRig

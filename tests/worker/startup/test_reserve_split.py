@@ -5,7 +5,7 @@ import pytest
 from tenantfair import policy, runs
 from tenantfair.execution.sessions import pools
 from tenantfair.worker import Worker
-from tenantfair.worker.startup.reserve_split import Place
+from tenantfair.worker.config import Place
 from tenantfair.worker.system.shared_files import open_shared_file
 from tests.support import tasks
 from tests.support.worker_parts import DispatcherRig, worker_context

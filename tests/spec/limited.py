@@ -189,16 +189,8 @@ class LimitedCall(Moment):
             # A locked partition is not read.
             if (name, scope) not in self.spent and not self.domain.tenants[scope].locked:
                 chosen.setdefault(scope, name)
-        running, loans = {scope: self.running(scope).total() for scope in chosen}, []
-
-        def rank(scope: str) -> tuple[Any, ...]:
-            own = self.domain.tenants[scope]
-            return Fraction(running[scope], own.weight), own.lent_at is not None, own.lent_at, own.position
-
-        for _ in range(self.lendable if chosen else 0):
-            running[scope := min(chosen, key=rank)] += 1
-            loans.append((chosen[scope], scope))
-        return loans
+        running = {scope: self.running(scope).total() for scope in chosen}
+        return [(chosen[scope], scope) for scope in self.domain.order_of_loans(running, self.lendable)]
 
     def walk(self, serves: str, name: str, most: int, passed: Collection[str] = ()) -> Call:
         domain, demand = self.domain, min(most, self.shared_room(name))

@@ -11,7 +11,7 @@ parking must never hide.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from fractions import Fraction
@@ -176,6 +176,17 @@ class Domain:
 
     def admitted(self, *scopes: str, queue: str | None = None) -> int:
         return sum(row.admitted and row.scope in scopes and queue in (None, row.queue) for row in self.rows)
+
+    def order_of_loans(self, running: dict[str, int], count: int) -> Iterator[str]:
+        """Yield the taker of each of `count` loans, and add it to `running`, the borrowers' live claims."""
+
+        def rank(scope: str) -> tuple[Any, ...]:
+            own = self.tenants[scope]
+            return Fraction(running[scope], own.weight), own.lent_at is not None, own.lent_at, own.position
+
+        for _ in range(count if running else 0):
+            running[scope := min(running, key=rank)] += 1
+            yield scope
 
     def claim(self, **arguments: Any) -> Call:
         """Make one call, with the arguments of `Call`, and change the domain as it does."""
@@ -402,15 +413,9 @@ class Call(Moment):
         return False
 
     def plan_loans(self, borrowers: list[int]) -> dict[int, int]:
-        running = {at: self.running(at) for at in borrowers}
-        loans: Counter[int] = Counter()
-
-        def rank(at: int) -> tuple[Any, ...]:
-            lent_at = self.domain.tenants[self.scope_at[at]].lent_at
-            return Fraction(running[at] + loans[at], self.weight(at)), lent_at is not None, lent_at, at
-
-        for _ in range(self.left - self.reserve):
-            loans[min(borrowers, key=rank)] += 1
+        running = {self.scope_at[at]: self.running(at) for at in borrowers}
+        takers = self.domain.order_of_loans(running, self.left - self.reserve)
+        loans = Counter(self.domain.tenants[scope].position for scope in takers)
         return dict(list(loans.items())[: self.grants_left])
 
     # Visits

@@ -54,7 +54,7 @@ from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.quantities import is_integer, shown
 from tenantfair.spelling import unknown_keys
-from tenantfair.tenant_task import TenantTask, for_tenant, task_options
+from tenantfair.tenant_task import CALL_OPTIONS, TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,
     TenantKey,
@@ -76,7 +76,15 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 USE_SCHEMAS: Final = 'Set its "BACKEND" to "tenantfair.contrib.django_tenants.DjangoTenantsBackend".'
-_TAKEN_BY_USING: Final = ("tenant", "tenant_id", "priority", "queue_name", "run_after", "backend")
+_TAKEN_BY_USING: Final = (
+    "tenant",
+    "tenant_id",
+    "priority",
+    "queue_name",
+    "run_after",
+    "backend",
+    *CALL_OPTIONS,
+)
 
 # The django-tenants tenant that the connection had when the running task started.
 _schema_at_start: ContextVar[object] = ContextVar("tenantfair_schema_at_start", default=None)

@@ -46,7 +46,7 @@ WITHOUT_TENANT: Final = (
 )
 _LONGEST_RETENTION = 36_525 * 86_400
 # The keys whose default is "auto", which is their field's default with one exception each.
-_AUTOMATIC: Final = frozenset({"KEEP_CONNECTIONS", "DRAIN_TIMEOUT", "MAX_PAYLOAD_BYTES"})
+_AUTOMATIC: Final = frozenset({"KEEP_CONNECTIONS", "DRAIN_TIMEOUT"})
 # The defaults of a project without tenants. It has no neighbour to protect, so only threads limit its runs.
 _WITHOUT_TENANTS: Final = {
     "default_max_active_runs": MAX_CAP,
@@ -94,7 +94,7 @@ class Settings:
     freeze_timeout: float = 60.0
     isolation_period: float = 600.0
     unique_key_timeout: float = 10.0
-    max_payload_bytes: int = 256 * 1024
+    max_payload_bytes: int = 16 * 1024 * 1024
     max_payload_depth: int = 64
     listen: bool = True
     listen_database: str | None = None

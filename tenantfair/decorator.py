@@ -46,6 +46,7 @@ class TaskKeywords(TypedDict, total=False):
     debounce: Seconds | None
     serial_key: Callable[..., UniqueKey | None] | None
     on_end: compat.AnyTask | None
+    send_at_once: bool | None
 
 
 # In each pair of overloads, the first gives an `async def` task the type of its awaited result.

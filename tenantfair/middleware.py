@@ -18,8 +18,8 @@ from django.utils.module_loading import import_string
 
 from tenantfair import commit_callbacks
 from tenantfair.conf import SETTING, get_settings
+from tenantfair.db.other_connections import on_other_connections
 from tenantfair.exceptions import ConfigurationError, InvalidTenant
-from tenantfair.execution.sessions.other_connections import on_other_connections
 from tenantfair.tenants import RequestSource, chosen_tenant, tenant_from, tenant_text, validate_tenant
 
 __all__ = ["TenantMiddleware"]

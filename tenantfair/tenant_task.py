@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
 from functools import cache
-from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast
 
 from django.utils.module_loading import import_string
 
@@ -20,11 +20,13 @@ from tenantfair.core.task_options import (
     OPTION_NAMES,
     Backoff,
     ExceptionTypes,
+    Fixed,
     Seconds,
     TaskOptions,
     UniqueKey,
     require_arguments_fit,
     require_on_end_fits,
+    signature_of,
 )
 from tenantfair.exceptions import InvalidRun, InvalidTenant
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
@@ -39,6 +41,8 @@ else:
     P, R = ParamSpec("P"), TypeVar("R")
 T = TypeVar("T", bound=AnyTask)
 
+# The options that `using()` sets for one call.
+CALL_OPTIONS: Final = ("timeout", "retry_limit", "expires", "unique_key", "serial_key")
 # The methods that people know from other queues.
 _INSTEAD_OF: Final = {
     "apply_async": "using(...).enqueue(...)",
@@ -47,6 +51,12 @@ _INSTEAD_OF: Final = {
     "schedule": "using(run_after=...).enqueue(...)",
     "send": "enqueue(...)",
 }
+
+
+class OtherKeywords(TypedDict, total=False):
+    """The further keywords of `using()` that a type checker accepts."""
+
+    tenant_id: TenantKey | Tenantless | None
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -65,6 +75,9 @@ class TenantTask(GenericTask[P, R]):
     debounce: Seconds | None = field(default=None, repr=False)
     serial_key: Callable[..., UniqueKey | None] | None = field(default=None, repr=False)
     on_end: AnyTask | None = field(default=None, repr=False)
+    send_at_once: bool | None = field(default=None, repr=False)
+    # Set by `using(timeout=)`: the run keeps that limit, even if the definition has the same one today.
+    stores_timeout: bool | None = field(default=None, repr=False)
     # Set by `tenantfair.task`: `runs` refuses arguments that do not fit, even if the task has no options.
     checks_arguments: bool = field(default=False, repr=False)
     options: TaskOptions = field(init=False, repr=False)
@@ -97,13 +110,21 @@ class TenantTask(GenericTask[P, R]):
         queue_name: str | None = None,
         run_after: datetime | timedelta | str | None = None,
         backend: str | None = None,
-        **changes: Any,
+        timeout: Seconds | None = None,
+        retry_limit: int | None = None,
+        expires: datetime | Seconds | None = None,
+        unique_key: UniqueKey | None = None,
+        serial_key: UniqueKey | None = None,
+        **others: Unpack[OtherKeywords],
     ) -> Self:
         """Return a copy for `tenant`, or with other defaults. None leaves a value as it is.
 
-        `changes` are for the `using()` of a project's own task class. Otherwise `tenant_id`, as in the
+        The last five replace the task's options for the runs that the copy enqueues. The keys are values.
+
+        `others` are for the `using()` of a project's own task class. Otherwise `tenant_id`, as in the
         functions of `runs`, is another name for `tenant`.
         """
+        changes: dict[str, Any] = {**others}
         if "tenant_id" in changes and not self._is_extension:
             if tenant is not None:
                 raise InvalidTask("using() takes tenant or tenant_id, not both")
@@ -115,8 +136,22 @@ class TenantTask(GenericTask[P, R]):
                 _, changes["run_after"] = values.due(changes["run_after"], what="run_after")
             except InvalidRun as error:
                 raise InvalidTask(str(error)) from error
+        options: dict[str, Any] = {}
+        for name, value in zip(
+            CALL_OPTIONS, (timeout, retry_limit, expires, unique_key, serial_key), strict=True
+        ):
+            if value is not None:
+                (changes if self._is_projects(name) else options)[name] = value
         copy = super().using(**changes)
+        if options:
+            copy = changed(copy, **_as_fields(options))
         return cast("Self", copy if tenant is None else for_tenant(copy, tenant))
+
+    def _is_projects(self, name: str) -> bool:
+        """Return whether a project's own task class has a field or a keyword of `using()` by this name."""
+        return self._is_extension and (
+            name not in self._option_names or name in signature_of(super().using).parameters
+        )
 
     if not TYPE_CHECKING:  # a type checker would accept every attribute
 
@@ -143,7 +178,7 @@ class TenantTask(GenericTask[P, R]):
             name: value
             for name, value in _arguments(self).items()
             if name not in ("func", "checks_arguments")
-            and not (name in OPTION_NAMES and value is defined.get(name))
+            and not (name in (*OPTION_NAMES, "stores_timeout") and value is defined.get(name))
         }
         return _unpickle, (None if self._is_extension else type(self), self.module_path, changes)
 
@@ -176,6 +211,7 @@ def task_options(
     debounce: Seconds | None = None,
     serial_key: Callable[..., UniqueKey | None] | None = None,
     on_end: AnyTask | None = None,
+    send_at_once: bool | None = None,
 ) -> Callable[[T], T]:
     """Return a decorator that sets options on a task. It goes above `@task`.
 
@@ -190,6 +226,7 @@ def task_options(
     - `debounce`: how long a run with a unique key waits for more enqueues. A later one gives another call.
     - `serial_key`: a function like `unique_key`. A tenant's runs with one key run one at a time, in order.
     - `on_end`: a task that runs once after each end of a run, with the same tenant and arguments.
+    - `send_at_once`: whether a run is committed by itself, so that it outlasts the caller's rollback.
 
     Durations are seconds, timedeltas or text such as "5m". `InvalidTask` names an option that cannot work.
     """
@@ -204,6 +241,7 @@ def task_options(
         "debounce": debounce,
         "serial_key": serial_key,
         "on_end": on_end,
+        "send_at_once": send_at_once,
     }
     _validated(given)
 
@@ -213,6 +251,21 @@ def task_options(
         return changed(task, **{name: value for name, value in given.items() if value is not None})
 
     return decorate
+
+
+def _as_fields(options: dict[str, Any]) -> dict[str, Any]:
+    """Return the task's fields for the options of one call."""
+    try:
+        fixed: dict[str, Any] = {
+            name: Fixed(values.stored_key(options[name], name))
+            for name in ("unique_key", "serial_key")
+            if name in options
+        }
+        if isinstance(expires := values.unambiguous(options.get("expires"), what="expires"), datetime):
+            fixed["expires"] = Fixed(values.moment(expires, what="expires"))
+    except InvalidRun as error:
+        raise InvalidTask(str(error)) from error
+    return options | fixed | ({"stores_timeout": True} if "timeout" in options else {})
 
 
 def _validated(given: dict[str, Any]) -> TaskOptions:

@@ -3,7 +3,7 @@
 def test_import(self):
     import_statement.using(tenant="acme").enqueue(statement.pk)
     assert_enqueued(import_statement, tenant_id="acme")
-    drain()
+    drain(raise_errors=True)
     self.assertEqual(Booking.objects.count(), 3)
 """
 
@@ -23,13 +23,15 @@ from tenantfair.backend import TenantFairBackend
 from tenantfair.claim.claiming import validate_queues
 from tenantfair.claim.records import Lease
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, InvalidTask, Task, task_backends
-from tenantfair.core import payloads, values
+from tenantfair.core import payloads, simulated_time, values
 from tenantfair.core.task_options import signature_of
 from tenantfair.db import Database, scopes
 from tenantfair.db.transactions import kept_usable
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.execution import LeaseMonitor, RunContext, ctrl_c, execute, from_lease, in_memory
+from tenantfair.execution import LeaseMonitor, RunContext, ctrl_c, from_lease, in_memory
+from tenantfair.execution.context import Attempt
 from tenantfair.execution.ended import Ended, EndState, stored_end
+from tenantfair.execution.execute import Steps
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.poisoned import report_poisoned
 from tenantfair.immediate import ImmediateBackend
@@ -39,7 +41,7 @@ from tenantfair.policy import aside, pause_ends
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs import Abandoned, Failed, Outcome, Released, Retry, RunView, Snoozed, Waiting
 from tenantfair.runs.new import Columns, run_defaults
-from tenantfair.runs.outcomes import longest_retry_backoff, outcome_name
+from tenantfair.runs.outcomes import SCHEMA_ERROR_CLASS, longest_retry_backoff, outcome_name
 from tenantfair.runs.reading import views
 from tenantfair.runs.upkeep import passes
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, callbacks_of_run, validate_tenant
@@ -50,20 +52,45 @@ __all__ = ["RetriesExhausted", "assert_enqueued", "assert_not_enqueued", "drain"
 
 _BATCH = 32
 _MOST_LISTED = 20
+# The simulated time overshoots a due time by as long as a claim takes.
+_OVERSHOOT = timedelta(seconds=1)
 
 
 class RetriesExhausted(Retry, Failed):
     """The `Failed` of a run that had no retry left. It is also the `Retry` that its attempt ended with."""
 
 
+class _Attempt(Attempt):
+    """An attempt that keeps the exception which fails it, if that is to be raised."""
+
+    def __init__(self, lease: Lease, database: Database, *, keeps_failure: bool) -> None:
+        monitor = LeaseMonitor(expects_other_code=False, backoff=longest_retry_backoff)
+        super().__init__(lease, using=database.alias, monitor=monitor)
+        self._keeps_failure = keeps_failure
+        self.failure: BaseException | None = None
+
+    def note_failure(self, error: BaseException) -> None:
+        if self._keeps_failure:
+            self.failure = error
+
+    def release_errors(self) -> None:
+        # A debugger needs the frames' variables.
+        if self.failure is None:
+            super().release_errors()
+
+
 def drain(
     *,
+    raise_errors: bool = False,
     using: str | None = None,
     limit: int = 1000,
     queues: Iterable[str] | None = None,
     now: datetime | timedelta | str | None = None,
 ) -> list[Outcome]:
     """Claim and run all that is due, by the same claim and policy as a worker; return the outcomes in order.
+
+    With `raise_errors`, the first attempt that fails raises its exception, once its outcome is stored. The
+    other runs stay queued. A task that cannot be imported raises `RuntimeError`.
 
     Runs that tasks enqueue are run too. Runs that are not due yet stay, and so do retries: they always get
     the longest back-off here, so that no test depends on chance. More than `limit` attempts raise
@@ -73,8 +100,9 @@ def drain(
     that it interrupts, and then raises `KeyboardInterrupt`.
 
     `now`, a datetime or a timedelta from the present, lets time pass up to that moment: a run counts as
-    started when it was due, and its retry or snooze is run too if that is due by `now`. Tasks still see the
-    real clock. With `now`, and only then, each periodic task fires its latest tick up to that moment.
+    started when it was due, and its retry or snooze is run too if that is due by `now`. What it enqueues
+    counts its delay from that start, but tasks still see the real clock. With `now`, and only then,
+    each periodic task fires its latest tick up to that moment.
 
     `queues` limits it to those queues. Runs that a pause or a rate holds back stay queued; a rate allows as
     many starts as it would until `now`. Runs of a tenant that has moved are forwarded, as by a worker.
@@ -96,21 +124,30 @@ def drain(
     pending = list(aliases)
     while pending:
         alias, has_run = pending.pop(0), False
-        database = Database(alias)
+        database, clock = Database(alias), None
         for lease, later in _each_with_later(_batches(database, names, until)):
             is_listed = lease.task_path not in _provisional_tasks()
             if is_listed and len(outcomes) == limit:
                 raise RuntimeError(
                     f"drain() has run {limit} attempts and is not done; {lease.task_path} is due again"
                 )
+            attempt = _Attempt(lease, database, keeps_failure=raise_errors)
+            clock = None if until is None else _start_ahead(lease, clock, database)
             with ctrl_c.noted() as pressed:
-                outcome, has_run = _run(lease, database), True
+                outcome, has_run = _run(attempt, clock, database), True
             runs.finish([_backed_off(outcome)], using=alias)
-            if pressed.is_set():
-                runs.finish([Released(each, started=False) for each in later], using=alias)
-                raise KeyboardInterrupt
-            if until is not None:
-                _count_delay_from_due_time(outcome, database)
+            if clock is not None:
+                _count_delay_from(clock, outcome, database)
+            error = (
+                KeyboardInterrupt()
+                if pressed.is_set()
+                else _error(attempt, outcome)
+                if raise_errors
+                else None
+            )
+            if error is not None:
+                runs.finish([Released(each, started=False, requeue=True) for each in later], using=alias)
+                raise error
             if is_listed:
                 outcomes.append(outcome)
         if has_run:
@@ -287,12 +324,30 @@ def _moment(now: datetime | timedelta | str | None, database: Database) -> datet
     return moment if delay is None else database.now() + delay
 
 
-def _count_delay_from_due_time(outcome: Outcome, database: Database) -> None:
+def _error(attempt: _Attempt, outcome: Outcome) -> BaseException | None:
+    """Return what `raise_errors` raises for an outcome. A run that waits for its schema has not failed."""
+    if isinstance(outcome, Retry | Failed):
+        return RuntimeError(outcome.error["traceback"]) if attempt.failure is None else attempt.failure
+    if isinstance(outcome, Abandoned) and outcome.error_class != SCHEMA_ERROR_CLASS:
+        return RuntimeError(outcome.reason)
+    return None
+
+
+def _start_ahead(lease: Lease, previous: datetime | None, database: Database) -> datetime | None:
+    """Return the simulated start of an attempt that follows one at `previous`. None is the real time."""
+    due, claimed = (values.moment(each, what="now") for each in (lease.eligible_at, lease.claimed_at))
+    start = max(due, previous or due)
+    if claimed - start > _OVERSHOOT:  # a pause or a rate has held it back
+        start = claimed
+    return start if start > database.now() else None
+
+
+def _count_delay_from(start: datetime, outcome: Outcome, database: Database) -> None:
     """Delay a run by as much as it started early. Otherwise it would be due again at once, for ever."""
     if isinstance(outcome, (Retry, Abandoned)) or (
         isinstance(outcome, Snoozed | Waiting) and outcome.delay is not None
     ):
-        ahead = values.moment(outcome.lease.eligible_at, what="now") - database.now()
+        ahead = start - database.now()
         if ahead > timedelta(0):
             due = Run.objects.using(database.alias).filter(run_id=outcome.lease.run_id, wake_at__isnull=False)
             times = ("wake_at", "wait_until") if isinstance(outcome, Waiting) else ("wake_at",)
@@ -361,8 +416,9 @@ def _batches_at(
             return batch.call.next_in
 
 
-def _run(lease: Lease, database: Database) -> Outcome:
+def _run(attempt: Attempt, start: datetime | None, database: Database) -> Outcome:
     """Run one attempt. In a transaction it gets a savepoint, so that its errors leave the test usable."""
-    monitor = LeaseMonitor(expects_other_code=False, backoff=longest_retry_backoff)
-    with kept_usable(database.connection), scopes.restored(), callbacks_of_run(lease.tenant_id):
-        return execute(lease, using=database.alias, worker_id="drain", monitor=monitor, caches=SharedCaches())
+    steps = Steps(attempt, "drain", SharedCaches())
+    steps.context.run(simulated_time.start.set, start)
+    with kept_usable(database.connection), scopes.restored(), callbacks_of_run(attempt.lease.tenant_id):
+        return steps.take_all()

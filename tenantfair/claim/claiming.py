@@ -28,6 +28,8 @@ _REFUSALS: Final = {
 }
 _MOST_CALLS: Final = 32
 _LONGEST_WALK: Final = 0.1
+# The payloads of one lease that may have to wait for a thread.
+_MOST_BYTES_AHEAD: Final = 256 * 1024
 
 
 def claim_due(
@@ -49,7 +51,7 @@ def claim_due(
     The database's clock decides what is due or expired; `now` replaces it in tests. `queues` limits the claim
     to those queues, and each set of queues has its own cursor. If slots are shared, `reserve` is the part of
     the demand that is not lent to tenants above their share. `ahead` says that the leases may have to wait
-    for threads; such a claim gets no run of a limited queue.
+    for threads; such a claim gets no run of a limited queue, and reads no large payloads.
 
     `until` is a cursor position, as (laps, ring position). With it, the claim is repeated until a call grants
     something, no work is left, the cursor reaches `until`, 32 calls are made or 100 ms have passed. A given
@@ -74,7 +76,7 @@ def claim_due(
     give_up_at = time.monotonic() + _LONGEST_WALK
     while True:
         plan = chosen.plan(demand=demand, preference=preference, **options)
-        batch = _claim_once(database, chosen, plan, demand, allow_in_transaction and until is None)
+        batch = _claim_once(database, chosen, plan, demand, allow_in_transaction and until is None, ahead)
         if until is None or batch.call.outcomes or batch.call.exhausted or batch.call.after >= until:
             break
         if len(earlier) + 1 == _MOST_CALLS or time.monotonic() >= give_up_at:
@@ -88,7 +90,7 @@ def claim_due(
 
 
 def _claim_once(
-    database: Database, engine: Engine, plan: Plan, demand: int, allow_in_transaction: bool
+    database: Database, engine: Engine, plan: Plan, demand: int, allow_in_transaction: bool, ahead: bool
 ) -> ClaimBatch:
     connection = database.connection
     with Observation(using=database.alias, engine=engine, demand=demand) as observation:
@@ -112,16 +114,17 @@ def _claim_once(
         summary = summarize(batch)
         if was_contended(answer) and not unflushed:
             batch = confirmed(database, batch)
-        batch = _completed(database, batch)
+        batch = _completed(database, batch, _MOST_BYTES_AHEAD if ahead else None)
         observation.summary = summary
         return batch
 
 
-def _completed(database: Database, batch: ClaimBatch) -> ClaimBatch:
+def _completed(database: Database, batch: ClaimBatch, most_bytes: int | None) -> ClaimBatch:
     """Read the payloads that did not fit into the claim's answer. Drop such leases if they have ended."""
     if not (bare := [lease for lease in batch.leases if lease.worker_ids is None]):
         return batch
-    columns, rows = prepared.fetch(database.connection, statement("claimed_payloads"), _identify(bare))
+    params = {**_identify(bare), "most_bytes": most_bytes}
+    columns, rows = prepared.fetch(database.connection, statement("claimed_payloads"), params)
     found = {row[0]: dict(zip(columns, row, strict=True)) for row in rows}
     if tokens := [lease.claim_token for lease in bare if lease.run_id not in found and lease.key_held_since]:
         # A cancelled run keeps its serial key until it is known not to execute.
@@ -131,7 +134,8 @@ def _completed(database: Database, batch: ClaimBatch) -> ClaimBatch:
         for each in batch.leases
         if each.run_id in found or each.worker_ids is not None
     ]
-    return replace(batch, leases=leases)
+    first_large = next((index for index, each in enumerate(leases) if each.worker_ids is None), len(leases))
+    return replace(batch, leases=leases[:first_large], to_give_back=leases[first_large:])
 
 
 def _identify(leases: Sequence[Lease]) -> dict[str, str]:

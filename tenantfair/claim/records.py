@@ -67,6 +67,8 @@ class Lease(NamedTuple):
     progress: str | None = None
     # In a run of an `on_end` task, the JSON text of the end which it follows.
     followed_end: str | None = None
+    # The time limit of its call, which replaces that of the task.
+    timeout: float | None = None
 
     @property
     def waited(self) -> float:
@@ -131,6 +133,7 @@ class ClaimBatch:
 
     `earlier` lists the preceding calls of a `claim_due(until=...)`, which granted nothing.
     `set_aside` are leases that the claim took back at once, because their tasks are paused.
+    `to_give_back` are those of a claim with `ahead`, from the first whose payloads were too large to read.
     """
 
     leases: Sequence[Lease]
@@ -138,6 +141,7 @@ class ClaimBatch:
     call: Call
     earlier: Sequence[Call] = ()
     set_aside: Sequence[Lease] = ()
+    to_give_back: Sequence[Lease] = ()
 
 
 class Plan(NamedTuple):

@@ -69,7 +69,7 @@ def encode(value: object, *, what: str, limits: Settings | None = None, task_pat
     except Exception as error:  # a custom container runs its own code, which may raise anything
         raise InvalidPayload(f"{what} cannot be read: {type(error).__name__}") from error
     if size > limits.max_payload_bytes:
-        raise InvalidPayload(f"{what} has {size} bytes of JSON, the limit is {limits.max_payload_bytes}")
+        raise too_large(f"{what} has", limits.max_payload_bytes, size)
     return text
 
 
@@ -87,7 +87,7 @@ def require_bounded(value: object, *, what: str) -> None:
         nonlocal room
         room -= 1 + (len(item) if isinstance(item, (str, bytes)) else 0)
         if room < 0:
-            raise InvalidPayload(f"{what} has more than {limits.max_payload_bytes} bytes of JSON")
+            raise too_large(f"{what} has", limits.max_payload_bytes)
         if isinstance(item, (str, bytes)) or not isinstance(item, (Mapping, Sequence)):
             return
         if depth == limits.max_payload_depth:
@@ -96,6 +96,12 @@ def require_bounded(value: object, *, what: str) -> None:
             visit(member, depth + 1)
 
     visit(value, 0)
+
+
+def too_large(what_has: str, limit: int, size: int | None = None, advice: str = "") -> InvalidPayload:
+    """Return the error for a payload above `limit`. `size` is None if it was not read to its end."""
+    amount = f"more than {limit}" if size is None else size
+    return InvalidPayload(f"{what_has} {amount} bytes of JSON, and MAX_PAYLOAD_BYTES is {limit}{advice}")
 
 
 def size_of(text: str) -> int:
@@ -250,4 +256,4 @@ class _Writer:
         self.parts.append(part)
 
     def _too_large(self) -> NoReturn:
-        raise InvalidPayload(f"{self.what} has more than {self.max_bytes} bytes of JSON")
+        raise too_large(f"{self.what} has", self.max_bytes)

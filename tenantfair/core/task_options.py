@@ -5,8 +5,8 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Hashable
-from dataclasses import dataclass, fields
-from datetime import timedelta
+from dataclasses import dataclass, field, fields
+from datetime import datetime, timedelta
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 from uuid import UUID
@@ -29,6 +29,17 @@ _MAX_SECONDS: Final = timedelta(days=365).total_seconds()
 _LONGEST_DOUBLING: Final = timedelta(hours=1).total_seconds()
 
 
+@dataclass(frozen=True, slots=True)
+class Fixed:
+    """A key or a time of expiry that `using()` was given. It stands in for a key function."""
+
+    value: Any = field(repr=False)
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Return the value, whatever the task's arguments are."""
+        return self.value
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TaskOptions:
     """A task's options after validation. Durations are seconds; None leaves an option to its default."""
@@ -39,10 +50,11 @@ class TaskOptions:
     timeout: float | None = None
     unique_key: Callable[..., UniqueKey | None] | None = None
     isolated: bool = False
-    expires: float | None = None
+    expires: datetime | float | None = None
     debounce: float | None = None
     serial_key: Callable[..., UniqueKey | None] | None = None
     on_end: AnyTask | None = None
+    send_at_once: bool = False
 
     @classmethod
     def of(cls, **given: Any) -> TaskOptions:
@@ -72,7 +84,7 @@ class TaskOptions:
         return timedelta(seconds=min(backoff * 2 ** min(failures - 1, 40), max(backoff, _LONGEST_DOUBLING)))
 
 
-OPTION_NAMES: Final = tuple(field.name for field in fields(TaskOptions))
+OPTION_NAMES: Final = tuple(each.name for each in fields(TaskOptions))
 NO_OPTIONS: Final = TaskOptions()
 
 
@@ -118,9 +130,14 @@ def validate_expires(value: object) -> float:
     return _positive_seconds(value, "expires", "no expiry")
 
 
-def _isolated(value: object) -> bool:
+def validate_timeout(value: object) -> float:
+    """Return a time limit in seconds, or raise `InvalidRun`."""
+    return _positive_seconds(value, "timeout", "no time limit")
+
+
+def _flag(value: object, what: str) -> bool:
     if not isinstance(value, bool):
-        raise InvalidRun(f"isolated is True or False, not {shown(value)}")
+        raise InvalidRun(f"{what} is True or False, not {shown(value)}")
     return value
 
 
@@ -153,13 +170,14 @@ _CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
     "retry_limit": _retry_limit,
     "retry_on": _retry_on,
     "retry_backoff": _retry_backoff,
-    "timeout": lambda value: _positive_seconds(value, "timeout", "no time limit"),
+    "timeout": validate_timeout,
     "unique_key": lambda value: _function(value, "unique_key"),
     "serial_key": lambda value: _function(value, "serial_key"),
-    "isolated": _isolated,
-    "expires": validate_expires,
+    "isolated": lambda value: _flag(value, "isolated"),
+    "expires": lambda value: value.value if isinstance(value, Fixed) else validate_expires(value),
     "debounce": lambda value: _seconds(value, "debounce"),
     "on_end": _on_end,
+    "send_at_once": lambda value: _flag(value, "send_at_once"),
 }
 
 

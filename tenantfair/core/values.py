@@ -22,6 +22,8 @@ T = TypeVar("T")
 # The latest `now() + delay` must stay before year 10000 whatever the database clock says.
 MAX_DELAY: Final = timedelta(days=36_525)
 _LABEL_BYTES: Final = 255
+# The largest integer whose digits fit into a key.
+_LARGEST_KEY: Final = 2**840 - 1
 # The range of django.tasks.
 _LOWEST_PRIORITY: Final = -100
 _HIGHEST_PRIORITY: Final = 100
@@ -168,3 +170,14 @@ def queue_problem(name: str) -> str | None:
         return None
     known = ", ".join(sorted(map(str, set().union(*allowed))))
     return f"queue {name!r} is not in the QUEUES of any backend in TASKS, which have: {known}"
+
+
+def stored_key(value: object, what: str) -> str:
+    """Return the key as it is stored: an integer or a UUID as its text."""
+    if isinstance(value, UUID):
+        return str(value)
+    if is_integer(value, -_LARGEST_KEY, _LARGEST_KEY):
+        return str(int(value))
+    if not isinstance(value, str):
+        raise InvalidRun(f"{what} is a string, an integer or a UUID, not this {type(value).__name__}")
+    return label(value, what=what)

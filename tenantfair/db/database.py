@@ -48,6 +48,12 @@ class Database:
         return bool(blocks and getattr(blocks[-1], "_from_testcase", False))
 
     @property
+    def is_under_test_case(self) -> bool:
+        """Whether the outermost atomic block is that of Django's `TestCase`."""
+        blocks = self.connection.atomic_blocks
+        return bool(blocks and getattr(blocks[0], "_from_testcase", False))
+
+    @property
     def in_transaction(self) -> bool:
         """Whether this thread has a transaction open."""
         return not self.connection.get_autocommit()

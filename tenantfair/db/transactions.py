@@ -11,6 +11,7 @@ from psycopg.pq import TransactionStatus
 
 from tenantfair.db import sqlstates
 from tenantfair.db.database import Database
+from tenantfair.db.queries import is_busy
 
 
 class Transactions:
@@ -64,3 +65,17 @@ def kept_usable(connection: BaseDatabaseWrapper) -> Iterator[None]:
         connection.savepoint_rollback(savepoint)
     else:
         connection.savepoint_commit(savepoint)
+
+
+def in_transaction(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether a transaction is open: by `atomic()`, with autocommit off, or by a plain BEGIN."""
+    session = connection.connection
+    if connection.in_atomic_block or session is None:
+        return connection.in_atomic_block
+    if connection.vendor != "postgresql":
+        manual = connection.settings_dict["AUTOCOMMIT"] and not connection.autocommit
+        return bool(getattr(session, "in_transaction", manual))
+    if is_busy(session):  # the status does not tell then
+        return not session.autocommit
+    # A closed session has the status UNKNOWN.
+    return session.pgconn.transaction_status not in {TransactionStatus.IDLE, TransactionStatus.UNKNOWN}

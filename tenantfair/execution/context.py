@@ -99,6 +99,9 @@ class Attempt:
             self._verdict = error, is_excused
         return self._verdict[1]
 
+    def note_failure(self, error: BaseException) -> None:
+        """Receive the exception that fails this attempt. A worker keeps none, because it holds memory."""
+
     def release_errors(self) -> None:
         """Free what the task's exceptions hold. Call it once the attempt has its outcome."""
         self._verdict = None

@@ -113,11 +113,8 @@ class Call(NamedTuple):
     positional: list[Any]
     named: dict[str, Any]
     control: CallControl
-
-    @property
-    def timeout(self) -> float | None:
-        """The time limit in seconds."""
-        return options_of(self.task).timeout or get_settings().default_timeout
+    # The time limit in seconds.
+    timeout: float | None
 
     def make(self) -> Any:
         """Call the task in this thread, within its time limit."""
@@ -306,7 +303,10 @@ class _Execution:
         sessions.running.begin_turns()
         self._send(signals.task_started)
         transactions = OpenTransactions()
-        result = yield Call(self.task, self.backend, positional, named, self.attempt.monitor.control)
+        timeout = (
+            self.attempt.lease.timeout or options_of(self.task).timeout or get_settings().default_timeout
+        )
+        result = yield Call(self.task, self.backend, positional, named, self.attempt.monitor.control, timeout)
         try:
             value = self._call(result, transactions)
         except BaseException as error:  # whatever a task raises is one failed attempt
@@ -385,6 +385,7 @@ class _Execution:
 
     def _fail(self, error: BaseException) -> Outcome:
         """End the run as failed; call it while `error` is being handled."""
+        self.attempt.note_failure(error)
         safe_error = errors.bounded(errors.from_task(error))
         record = errors.error_record(safe_error)
         self._finish_failed(safe_error, record)
@@ -399,6 +400,7 @@ class _Execution:
         return self._count_failure(error)
 
     def _count_failure(self, error: BaseException) -> Retry:
+        self.attempt.note_failure(error)
         safe_error = errors.bounded(errors.from_task(error))
         lease, record = self.attempt.lease, errors.error_record(safe_error)
         if lease.failures + 1 > lease.retry_limit:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
+from tenantfair.db.queries import cancel_queries
 from tenantfair.execution import leftovers
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.sessions.queries import cancel_queries
 from tenantfair.execution.sessions.task import running
 
 

@@ -15,21 +15,22 @@ from uuid import UUID
 from tenantfair import databases, frameworks
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, Task, task_backends
 from tenantfair.conf import WITHOUT_TENANT, Settings
-from tenantfair.core import payloads, values
+from tenantfair.core import payloads, simulated_time, values
 from tenantfair.core.task_options import (
     MAX_RETRY_LIMIT,
     NO_OPTIONS,
+    Fixed,
     Seconds,
     TaskOptions,
     UniqueKey,
     options_of,
     require_arguments_fit,
     validate_expires,
+    validate_timeout,
 )
-from tenantfair.core.values import task_priority, validate_priority
+from tenantfair.core.values import stored_key, task_priority, validate_priority
 from tenantfair.db import Database
-from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
-from tenantfair.quantities import is_integer
+from tenantfair.exceptions import InvalidRun, InvalidTenant
 from tenantfair.run_ids import new_run_id
 from tenantfair.telemetry import otel
 from tenantfair.tenants import (
@@ -52,8 +53,6 @@ _When: TypeAlias = tuple[datetime | None, timedelta | None]
 
 _PLAIN: Final = (tuple, list)
 _NAMED: Final = (dict, NoneType)
-# The largest integer whose digits fit into a key.
-_LARGEST_KEY: Final = 2**840 - 1
 # The names of the running script, in its own process and in a child of multiprocessing.
 _SCRIPTS: Final = ("__main__", "__mp_main__")
 _WHERE_TASKS_GO: Final = (
@@ -87,7 +86,7 @@ class NewRun:
     number of attempts that may fail before the run fails. `priority`, -100..100, orders the due runs of one
     tenant, highest first. While an unfinished run of the tenant and task has `unique_key`, none is created.
     The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
-    A tenant's runs with one `serial_key` run one at a time, in order.
+    A tenant's runs with one `serial_key` run one at a time, in order. `timeout` limits each attempt.
     """
 
     task: Any
@@ -102,6 +101,7 @@ class NewRun:
     unique_key: UniqueKey | None = None
     expires: datetime | Seconds | None = None
     serial_key: UniqueKey | None = None
+    timeout: Seconds | None = None
 
     @classmethod
     def of(cls, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Self:
@@ -134,6 +134,7 @@ class Columns(NamedTuple):
     serial_key: str | None = None
     # JSON text, which `tenantfair_run_ended` reads.
     on_end: str | None = None
+    timeout: float | None = None
     # Only COPY writes these two.
     batch_id: UUID | None = None
     batch_stage: int | None = None
@@ -146,7 +147,7 @@ class Columns(NamedTuple):
 
 def variant_for(rows: Sequence[Columns], statement: str) -> str:
     """Return the name of the variant of an insert that has the columns which `rows` need."""
-    if any(row.on_end for row in rows):
+    if any(row.on_end or row.timeout for row in rows):
         return f"{statement}++"
     return f"{statement}+" if any(row.serial_key for row in rows) else statement
 
@@ -171,6 +172,8 @@ class _TaskDefaults(NamedTuple):
     inherited: RunDefaults
     options: TaskOptions | None
     on_end: str | None
+    # None if the definition has it, so that a new release changes it for the queued runs too.
+    timeout: float | None
 
 
 class Preparation:
@@ -182,12 +185,14 @@ class Preparation:
         self._tasks: dict[int, _TaskDefaults] = {}
         self._calls: set[tuple[int | str, ...]] = set()
         self._tenants: set[str] = set()
+        # The values of `send_at_once` among the prepared tasks.
+        self._at_once: set[bool] = set()
         self._databases: dict[tuple[str | None, str | None], Database] = {}
 
     def columns(self, new: NewRun, tick: datetime | None = None) -> Columns:
         """Return the row for `new`. Raises `InvalidRun`, `InvalidTenant` or `InvalidPayload`."""
         defaults = self._tasks.get(id(new.task)) or self._defaults(new.task)
-        task, path, queue, backend, limit, priority, _, options, on_end = defaults
+        task, path, queue, backend, limit, priority, _, options, on_end, timeout = defaults
         after = task.run_after if new.run_after is None else new.run_after
         if new.queue_name is not None:
             queue = _queue(task, new.queue_name)
@@ -195,6 +200,8 @@ class Preparation:
             limit = values.count(new.retry_limit, what="retry_limit", low=0, high=MAX_RETRY_LIMIT)
         if new.priority is not None:
             priority = validate_priority(new.priority)
+        if new.timeout is not None:
+            timeout = validate_timeout(new.timeout)
         args, kwargs = self._payload(new.args, new.kwargs)
         key, serial_key, expires, is_debounced = new.unique_key, new.serial_key, new.expires, False
         due = values.due(tick or after, what="run_after")
@@ -218,6 +225,9 @@ class Preparation:
                 raise InvalidRun(
                     "a run with a serial_key cannot have run_after: all later runs would wait too"
                 )
+        expiry = _expiry(expires, due)
+        if due[1] is not None or expiry[1] is not None:
+            due, expiry = simulated_time.counted(due), simulated_time.counted(expiry)
         return Columns(
             new_run_id() if new.run_id is None else values.run_id(new.run_id),
             self.tenant(new.tenant_id, task),
@@ -232,10 +242,11 @@ class Preparation:
             key,
             otel.current_context(),
             tick,
-            *_expiry(expires, due),
+            *expiry,
             key if is_debounced else None,
             serial_key,
             on_end,
+            timeout,
         )
 
     def database(self, new: NewRun, columns: Columns, using: str | None) -> Database:
@@ -255,10 +266,19 @@ class Preparation:
                 " database by a call of its own, or name one by using="
             )
 
+    def is_sent_at_once(self) -> bool:
+        """Return whether the prepared tasks have `send_at_once`. Raises `InvalidRun` if only some have."""
+        if len(self._at_once) > 1:
+            raise InvalidRun(
+                "only some of the tasks have send_at_once, so their runs cannot be committed together:"
+                " enqueue those by a call of their own"
+            )
+        return True in self._at_once
+
     def _defaults(self, task: object) -> _TaskDefaults:
         if not isinstance(task, Task):
             raise InvalidRun(f"only a Task object can be enqueued, not {type(task).__name__}")
-        _require_findable(task)
+        defined = _definition(task)
         alias = values.label(task.backend, what="backend")
         queue = _queue(task, task.queue_name)
         inherited, options = run_defaults(task), options_of(task)
@@ -273,7 +293,11 @@ class Preparation:
             inherited,
             None if options == NO_OPTIONS else options,
             None if options.on_end is None else _on_end(options.on_end),
+            options.timeout if options.timeout and _has_own_timeout(task, defined) else None,
         )
+        if defaults.options is not None:
+            _require_storable(task, defined)
+        self._at_once.add(options.send_at_once)
         self._tasks[id(task)] = defaults
         return defaults
 
@@ -319,8 +343,7 @@ class Preparation:
         )
         size = sum(map(payloads.size_of, encoded))
         if size > self._settings.max_payload_bytes:
-            limit = self._settings.max_payload_bytes
-            raise InvalidPayload(f"args and kwargs have {size} bytes of JSON together, the limit is {limit}")
+            raise payloads.too_large("args and kwargs have", self._settings.max_payload_bytes, size)
         return encoded
 
 
@@ -328,21 +351,38 @@ def _on_end(task: AnyTask) -> str:
     """Return what a run stores of its `on_end` task."""
     # A preparation of its own, because that task's backend has no say in the database.
     own = Preparation()._defaults(task)
-    columns = {"task_path": own.path, "queue_name": own.queue, "backend": own.backend}
-    return json.dumps(columns | {"retry_limit": own.retry_limit, "priority": own.priority})
+    columns: dict[str, object] = {"task_path": own.path, "queue_name": own.queue, "backend": own.backend}
+    columns |= {"retry_limit": own.retry_limit, "priority": own.priority}
+    return json.dumps(columns if own.timeout is None else columns | {"timeout": own.timeout})
 
 
-def _require_findable(task: AnyTask) -> None:
-    """Raise `InvalidRun` unless a worker will find a Task object under the path that the run stores."""
+def _definition(task: AnyTask) -> AnyTask:
+    """Return the Task object that a worker will find under the run's path, or raise `InvalidRun`."""
     if frameworks.owner(task.module_path) is not None:
         values.label(task.module_path, what="the task's name")
-        return
+        return task
     module = sys.modules.get(task.func.__module__)
     importable = getattr(module, task.func.__qualname__, None)
     if not isinstance(importable, Task) or not task.module_path.isprintable():
         raise InvalidRun(f"there is no Task object at {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
     if task.func.__module__ in _SCRIPTS:
         raise InvalidRun(f"no worker can import {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
+    return importable
+
+
+def _has_own_timeout(task: AnyTask, defined: AnyTask) -> bool:
+    return getattr(task, "stores_timeout", None) or options_of(task).timeout != options_of(defined).timeout
+
+
+def _require_storable(task: AnyTask, defined: AnyTask) -> None:
+    """Raise `InvalidRun` if a copy has changed an option that workers take from the definition."""
+    # After its module was reloaded, a task has other functions and classes, without being a copy.
+    if task.func is not defined.func:
+        return
+    own, usual = options_of(task), options_of(defined)
+    for name in ("retry_on", "retry_backoff", "isolated"):
+        if getattr(own, name) != getattr(usual, name) and getattr(task, name) is not None:
+            raise InvalidRun(f"{name} cannot be set for one call: set it where {task.module_path} is defined")
 
 
 def _check_arguments(new: NewRun) -> None:
@@ -399,20 +439,11 @@ def _computed(
     function: Callable[..., UniqueKey | None], args: str, kwargs: str, what: str
 ) -> UniqueKey | None:
     """Call a task's key function with the decoded JSON, as the task will be, whichever API enqueues."""
+    if isinstance(function, Fixed):
+        return stored_key(function.value, what)
     positional, named = json.loads(args), json.loads(kwargs)
     _require_fit(function, len(positional), named, f"the task's {what} function")
     return function(*positional, **named)
-
-
-def stored_key(value: object, what: str) -> str:
-    """Return the key as it is stored: an integer or a UUID as its text."""
-    if isinstance(value, UUID):
-        return str(value)
-    if is_integer(value, -_LARGEST_KEY, _LARGEST_KEY):
-        return str(int(value))
-    if not isinstance(value, str):
-        raise InvalidRun(f"{what} is a string, an integer or a UUID, not this {type(value).__name__}")
-    return values.label(value, what=what)
 
 
 def _queue(task: AnyTask, name: object) -> str:

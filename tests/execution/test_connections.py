@@ -8,7 +8,7 @@ import psycopg
 import pytest
 from django.db import connection, connections
 
-from tenantfair.execution.sessions.queries import cancel_queries
+from tenantfair.db.queries import cancel_queries
 from tests.execution.steps import one_slot
 from tests.execution.test_isolation import ALIAS, KEEPING, configure, sql  # noqa: F401
 from tests.support.db.pgbouncer import PROGRAM, PgBouncer

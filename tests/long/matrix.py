@@ -69,7 +69,7 @@ SLICE = (
     "execution/test_control.py",
     "execution/test_frames.py",
     "execution/test_locks.py",
-    "execution/test_wrapper.py",
+    "db/test_wrapper.py",
     "worker/loop",
     "worker/services/test_timeouts.py",
 )

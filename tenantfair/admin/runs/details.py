@@ -53,8 +53,8 @@ _SECTIONS: Final = (
         gettext_lazy("Details"),
         (
             *("whole_id", "batch_link", "queue_name", "priority", "backend", "unique_key", "debounce_key"),
-            *("serial_key_shown", "state_shown", "pending_signals_shown", "retry_limit", "failures"),
-            *("claim_attempts", "claim_abandons", "checkpoint_seq", "workers"),
+            *("serial_key_shown", "state_shown", "pending_signals_shown", "retry_limit", "timeout_shown"),
+            *("failures", "claim_attempts", "claim_abandons", "checkpoint_seq", "workers"),
         ),
     ),
     (
@@ -238,6 +238,10 @@ class RunDetailsMixin:
     def serial_key_shown(self, obj: Run) -> SafeString:
         query = urlencode({"scope": to_object_id(obj.scope_key), "key": obj.serial_key})
         return link(code(obj.serial_key), vars(obj)["links"].page(Run, query=query))
+
+    @admin.display(description=gettext_lazy("time limit"))
+    def timeout_shown(self, obj: Run) -> str:
+        return f"{obj.timeout:,g} s"
 
     @admin.display(description=gettext_lazy("workers"))
     def workers(self, obj: Run) -> str:

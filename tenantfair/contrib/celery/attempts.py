@@ -265,5 +265,6 @@ def _go_on(
             runs.Snoozed(running.lease, delay=delay, state=state, consumed=running.taken, route=route)
         )
     saved = state | {"failures": lease.failures + 1}
-    record = errors.error_record(errors.from_task(cause if isinstance(cause, BaseException) else error))
+    running.note_failure(failure := cause if isinstance(cause, BaseException) else error)
+    record = errors.error_record(errors.from_task(failure))
     raise AttemptEnded(runs.Retry(running.lease, record, delay, saved, running.taken, route))

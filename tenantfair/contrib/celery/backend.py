@@ -18,7 +18,6 @@ from kombu.exceptions import EncodeError
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import canvas, chords, current, internals, replacing, results, waiting
 from tenantfair.contrib.celery.messages import PREFIX
-from tenantfair.contrib.celery.options import size_limit
 from tenantfair.contrib.celery.transport import from_any_thread
 from tenantfair.core import payloads
 from tenantfair.core.errors import safe_error_text
@@ -84,9 +83,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
             # The task has stored its result with `update_state()`, and returns nothing.
             meta["result"] = self._unpack(attempt.result)["result"]
         is_progress = state not in states.READY_STATES and state != states.RETRY
-        # A worker writes the progress of all its tasks in one statement, so that has the limit of any run.
-        limit = get_settings().max_payload_bytes if is_progress else None
-        attempt.result = self._fitted(meta | {"added_to_chord": attempt.added_to_chord}, limit)
+        attempt.result = self._fitted(meta | {"added_to_chord": attempt.added_to_chord})
         if state not in states.READY_STATES:
             attempt.result["at"] = attempt.clock()
         # Readers learn of the end from the run's outcome, because the attempt may still lose its run.
@@ -199,9 +196,9 @@ class Backend(BaseBackend):  # type: ignore[misc]
             join_id = canvas.join_id(request.group)
             from_any_thread(partial(chords.wake_join, join_id, has_succeeded=state == states.SUCCESS))
 
-    def _fitted(self, meta: dict[str, Any], limit: int | None = None) -> results.Stored:
+    def _fitted(self, meta: dict[str, Any]) -> results.Stored:
         """Return `meta` within the size limit. Celery fails a task whose result raises `EncodeError`."""
-        limit = limit or size_limit()
+        limit = get_settings().max_payload_bytes
         choices = [meta, {name: value for name, value in meta.items() if name not in _DISPENSABLE}]
         if meta["status"] in states.EXCEPTION_STATES:
             error = self.exception_to_python(meta["result"])

@@ -21,7 +21,6 @@ SETTING: Final = "TENANTFAIR['CELERY']"
 URL: Final = "tenantfair://"
 
 _KEYS: Final = ("APP", "TENANT", "FIRST_PRIORITY", "ISOLATE_SOFT_LIMITS")
-_DEFAULT_SIZE_LIMIT: Final = 16 * 1024 * 1024
 
 # It takes a task's name, args and kwargs, and a dictionary with its "options" and "headers".
 _TenantFunction: TypeAlias = Callable[[str, Any, Any, dict[str, Any]], Any]
@@ -55,12 +54,6 @@ def isolates_soft_limits() -> bool | None:
     if not isinstance(value := _options().get("ISOLATE_SOFT_LIMITS"), bool | None):
         raise ConfigurationError(f"{SETTING}['ISOLATE_SOFT_LIMITS'] is True or False, not {shown(value)}")
     return value
-
-
-def size_limit() -> int:
-    """Return how many bytes a task's arguments, its headers or its result may have, as Celery writes them."""
-    is_set = "MAX_PAYLOAD_BYTES" not in conf.get_settings().automatic
-    return conf.get_settings().max_payload_bytes if is_set else _DEFAULT_SIZE_LIMIT
 
 
 def first_priority() -> str | None:

@@ -15,15 +15,13 @@ from tenantfair.contrib.celery import current, options, replacing, revoking
 from tenantfair.contrib.celery.exceptions import MessageTooLarge
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, UNLOCK, Message
 from tenantfair.contrib.celery.tasks import CeleryTask, task_named
-from tenantfair.core import payloads
+from tenantfair.core import payloads, simulated_time
 from tenantfair.core.values import supports_priorities
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import DatabasesUnavailable, InvalidTenant, RunExists, RunNotFound
-from tenantfair.execution.leftovers.schemas import for_job
-from tenantfair.execution.sessions.other_connections import on_other_connections
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs.enqueuing import backlog
+from tenantfair.runs.enqueuing import at_once, backlog
 from tenantfair.runs.enqueuing.creating import create
 from tenantfair.runs.new import Preparation, run_defaults
 from tenantfair.tenants import (
@@ -57,7 +55,8 @@ def publish(message: Message) -> None:
     if (held := current.held.get()) is not None:
         held.append(message)
     elif is_sent_at_once(options.get_app().tasks.get(message.name)):
-        _insert_at_once(message, new_run(message))
+        run = new_run(message)
+        at_once.write(databases.get(database_of(run)), partial(insert, message, run))
     else:
         current.write(partial(insert, message, run := new_run(message)), [run])
     if attempt is not None:
@@ -78,18 +77,6 @@ def is_sent_at_once(task: object) -> bool:
     # These add-ons take a lock when a task is sent, which a rollback would leave behind.
     packages = {base.__module__.partition(".")[0] for base in type(task).__mro__}
     return bool(getattr(task, "send_at_once", packages & {"celery_once", "celery_singleton"}))
-
-
-def _insert_at_once(message: Message, run: runs.NewRun) -> None:
-    def commit() -> None:
-        # With bounded waits, because the caller's own transaction may hold a lock that this needs.
-        with databases.get(alias).short_transaction():
-            insert(message, run)
-
-    if databases.get(alias := database_of(run)).in_transaction:
-        on_other_connections(for_job(commit))
-    else:
-        insert(message, run)
 
 
 def database_of(run: runs.NewRun) -> str:
@@ -113,7 +100,7 @@ def _is_from_join() -> bool:
 
 def _require_own_arguments_fit(message: Message) -> None:
     """Raise `MessageTooLarge` if the headers, or the arguments without the canvas, exceed the limit."""
-    limit, app = options.size_limit(), options.get_app()
+    limit, app = get_settings().max_payload_bytes, options.get_app()
     if (size := len(message.stored_headers())) > limit:
         raise MessageTooLarge(f"headers and options have {size} bytes, and MAX_PAYLOAD_BYTES is {limit}")
     if len(message.body) <= limit or (size := message.own_size(app)) <= limit:
@@ -148,7 +135,8 @@ def new_run(message: Message) -> runs.NewRun:
         args=[message.stored()],
         tenant_id=tenant,
         run_id=message.run_id,
-        run_after=message.time("eta"),
+        # Celery has turned a countdown into an eta.
+        run_after=simulated_time.moved(message.time("eta")),
         queue_name=message.queue,
         priority=run_priority(message),
     )

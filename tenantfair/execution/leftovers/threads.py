@@ -16,12 +16,12 @@ import psycopg
 from django.db import Error, connections
 
 from tenantfair.db.deadlines import shut_down
+from tenantfair.db.other_connections import pooled_aliases
+from tenantfair.db.queries import cancel_queries
+from tenantfair.db.wrapper import Wrapper
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
-from tenantfair.execution.sessions import pools
-from tenantfair.execution.sessions.queries import cancel_queries
 from tenantfair.execution.sessions.transactions import log_left_open
-from tenantfair.execution.sessions.wrapper import Wrapper
 
 _SWEEP_SECONDS: Final = 0.25
 # How long a thread that has outlived its attempt may keep a connection without using it.
@@ -203,7 +203,7 @@ def returning_pooled(*, when: Callable[[], bool]) -> Iterator[None]:
 
     An idle thread would otherwise keep the connection for which another job of its task waits.
     """
-    unconnected = [alias for alias in pools.pooled_aliases() if connections[alias].connection is None]
+    unconnected = [alias for alias in pooled_aliases() if connections[alias].connection is None]
     try:
         yield
     finally:

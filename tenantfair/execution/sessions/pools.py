@@ -22,6 +22,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from tenantfair.conf import get_settings
 from tenantfair.db import internals, sqlstates
+from tenantfair.db.other_connections import pooled_aliases
 from tenantfair.execution.sessions.store import IDLE_SECONDS
 from tenantfair.execution.sessions.turns import Turns
 from tenantfair.execution.sessions.waiting import QUIET_SECONDS
@@ -36,16 +37,6 @@ _LOOP_CONNECTIONS: Final = 20
 _STEP_SECONDS: Final = 0.25
 # After a failure, a pool doubles its pauses for this long. Then the next request makes it begin anew.
 _RECONNECT_SECONDS: Final = 3.0
-
-
-def pooled_aliases() -> list[str]:
-    """Return the PostgreSQL aliases that have a pool."""
-    # A copy, because a task in another thread may add an alias.
-    return [
-        alias
-        for alias, database in list(connections.settings.items())
-        if database.get("OPTIONS", {}).get("pool") and connections[alias].vendor == "postgresql"
-    ]
 
 
 def stated_sizes() -> dict[str, int]:

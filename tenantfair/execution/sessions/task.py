@@ -19,14 +19,16 @@ from django.utils.connection import ConnectionDoesNotExist
 
 from tenantfair.claim.records import Lease
 from tenantfair.db.deadlines import shut_down
+from tenantfair.db.other_connections import pooled_aliases
+from tenantfair.db.queries import cancel_queries, is_busy
+from tenantfair.db.transactions import in_transaction
+from tenantfair.db.wrapper import Wrapper
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import has_running_loop
 from tenantfair.execution.sessions import pools, reuse, waiting
-from tenantfair.execution.sessions.queries import cancel_queries, is_busy
 from tenantfair.execution.sessions.store import IdleSessions
-from tenantfair.execution.sessions.transactions import in_transaction, log_left_open
+from tenantfair.execution.sessions.transactions import log_left_open
 from tenantfair.execution.sessions.turns import Turn, Turns
-from tenantfair.execution.sessions.wrapper import Wrapper
 from tenantfair.jitter import jittered
 from tenantfair.telemetry.logs import log_safely
 
@@ -57,7 +59,7 @@ class TaskSessions:
         running.by_thread[self._thread] = self
         listed = list(islice(connections, None if self._turns else _MOST_ALIASES))
         own = filter(None, [self._lease.database])
-        for alias in self.store.aliases.union(listed, own, pools.pooled_aliases()):
+        for alias in self.store.aliases.union(listed, own, pooled_aliases()):
             try:
                 settings, connection = connections.settings[alias], connections[alias]
             except (

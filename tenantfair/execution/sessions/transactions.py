@@ -9,11 +9,11 @@ from typing import NamedTuple
 import psycopg
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from psycopg.pq import TransactionStatus
 
 from tenantfair.db import Database
+from tenantfair.db.queries import cancel_queries, is_busy
+from tenantfair.db.transactions import in_transaction
 from tenantfair.exceptions import TransactionLeftOpen
-from tenantfair.execution.sessions.queries import cancel_queries, is_busy
 from tenantfair.telemetry.logs import EventLog
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
@@ -82,20 +82,6 @@ def log_left_open(connection: BaseDatabaseWrapper) -> None:
     """Warn that a task's open transaction on `connection` is being rolled back."""
     message = "A transaction was left open on %r after a task; it is rolled back"
     log.warning("transaction_left_open", message, connection.alias)
-
-
-def in_transaction(connection: BaseDatabaseWrapper) -> bool:
-    """Return whether a transaction is open: by `atomic()`, with autocommit off, or by a plain BEGIN."""
-    session = connection.connection
-    if connection.in_atomic_block or session is None:
-        return connection.in_atomic_block
-    if connection.vendor != "postgresql":
-        manual = connection.settings_dict["AUTOCOMMIT"] and not connection.autocommit
-        return bool(getattr(session, "in_transaction", manual))
-    if is_busy(session):  # the status does not tell then
-        return not session.autocommit
-    # A closed session has the status UNKNOWN.
-    return session.pgconn.transaction_status not in {TransactionStatus.IDLE, TransactionStatus.UNKNOWN}
 
 
 def _has_only_read(connection: BaseDatabaseWrapper) -> bool:

@@ -24,6 +24,7 @@ from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import get_settings
 from tenantfair.core import values
 from tenantfair.core.task_options import UniqueKey
+from tenantfair.core.values import stored_key
 from tenantfair.db import Database, plans, wakeups
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import AuditEntry, Run
@@ -32,7 +33,7 @@ from tenantfair.run_ids import new_run_id
 from tenantfair.runs.actions import selection, single
 from tenantfair.runs.batches import marking
 from tenantfair.runs.enqueuing import replacing, unique_keys
-from tenantfair.runs.new import run_defaults, stored_key
+from tenantfair.runs.new import run_defaults
 from tenantfair.runs.notifying import announcing
 from tenantfair.runs.states import CANCEL, RETRY, State, Transition, Word, ids_in_states, in_states
 from tenantfair.runs.successors import serial_keys

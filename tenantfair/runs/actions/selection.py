@@ -16,11 +16,11 @@ from django.db.models import Count, Q, QuerySet
 from tenantfair import databases, placement
 from tenantfair.compat import Task
 from tenantfair.core import values
+from tenantfair.core.values import stored_key
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Run
 from tenantfair.quantities import shown
-from tenantfair.runs.new import stored_key
 from tenantfair.runs.states import (
     CANCEL,
     GROUPS,

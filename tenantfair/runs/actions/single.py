@@ -177,7 +177,7 @@ def _pending(signals: Sequence[Any], task_path: str) -> Cast:
     encoded = [payloads.encode(payload, what="signal", limits=limits) for payload in signals]
     size, limit = sum(map(payloads.size_of, encoded)), limits.max_payload_bytes
     if size > limit:
-        raise InvalidPayload(f"the pending signals have {size} bytes of JSON together, the limit is {limit}")
+        raise payloads.too_large("the pending signals have", limit, size)
     return Cast(Value(f"[{','.join(encoded)}]"), JSONField())
 
 

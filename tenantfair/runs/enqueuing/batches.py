@@ -17,7 +17,7 @@ from tenantfair import databases, placement
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads
 from tenantfair.db import sqlstates
-from tenantfair.exceptions import BacklogFull, DatabasesUnavailable, InvalidPayload, InvalidRun, RunExists
+from tenantfair.exceptions import BacklogFull, DatabasesUnavailable, InvalidRun, RunExists
 from tenantfair.models import Batch
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.batches.members import Members, backend_database, stored, with_tenant
@@ -135,10 +135,8 @@ class _Later:
         ]
         size = payloads.size_of(json.dumps(everything, ensure_ascii=False, separators=(",", ":")))
         if (then or on_failure) and size > (limit := get_settings().max_payload_bytes):
-            raise InvalidPayload(
-                f"then and on_failure have {size} bytes of JSON together, the limit is {limit}; let a member"
-                " add a large stage with enqueue_many(batch_id=)"
-            )
+            advice = "; let a member add a large stage with enqueue_many(batch_id=)"
+            raise payloads.too_large("then and on_failure have", limit, size, advice)
         given = Counter(UUID(run["run_id"]) for run in chain(*everything) if "run_id" in run)
         if len(given) < given.total():
             raise RunExists(given.most_common(1)[0][0])

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
@@ -20,13 +21,14 @@ from tenantfair.compat import Task
 from tenantfair.conf import get_settings
 from tenantfair.core.task_options import Seconds, UniqueKey
 from tenantfair.db import Database, wakeups
+from tenantfair.db.other_connections import on_other_connections
 from tenantfair.db.transactions import Transactions
 from tenantfair.exceptions import InvalidRun, PartlyEnqueued, RunExists
 from tenantfair.models import Run
 from tenantfair.runs.attempts import progress
 from tenantfair.runs.batches import marking, reading
 from tenantfair.runs.batches.members import Members, backend_database
-from tenantfair.runs.enqueuing import backlog, unique_keys
+from tenantfair.runs.enqueuing import at_once, backlog, unique_keys
 from tenantfair.runs.enqueuing.moved_tenants import Arrival
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation, run_defaults, variant_for
 from tenantfair.runs.outcomes import UNSET
@@ -58,6 +60,7 @@ def enqueue(
     unique_key: UniqueKey | None = None,
     expires: datetime | Seconds | None = None,
     serial_key: UniqueKey | None = None,
+    timeout: Seconds | None = None,
     using: str | None = None,
 ) -> UUID:
     """Create one run of `task` and return its id.
@@ -74,6 +77,7 @@ def enqueue(
 
     The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
     A tenant's runs with one `serial_key` run one at a time, in the order of their enqueues.
+    `timeout` is the time limit of each attempt. A task with `send_at_once` is committed by itself.
     """
     new = NewRun(
         task=task,
@@ -88,6 +92,7 @@ def enqueue(
         unique_key=unique_key,
         expires=expires,
         serial_key=serial_key,
+        timeout=timeout,
     )
     return create(new, using=using).run_id
 
@@ -97,9 +102,15 @@ def create(new: NewRun, *, using: str | None = None) -> Enqueued:
     preparation = Preparation()
     columns = preparation.columns(new)
     database = preparation.database(new, columns, using)
+    is_id_given = new.run_id is not None
+    if preparation.is_sent_at_once():
+        return at_once.write(database, partial(_place, database, columns, is_id_given))
+    return _place(database, columns, is_id_given)
+
+
+def _place(database: Database, columns: Columns, is_id_given: bool) -> Enqueued:
     if not placement.can_move(columns.tenant_id, database.alias):
         return _insert_one(database, columns)
-    is_id_given = new.run_id is not None
     if columns.unique_key is None and (
         enqueued := _try_insert(database, "enqueue_placed_run", columns, is_id_given=is_id_given)
     ):
@@ -143,7 +154,8 @@ def enqueue_many(
     All are checked before the first is written. `RunExists` names one id that is taken or given twice,
     and `BacklogFull` one tenant whose runs do not all fit its quota.
     Without `using`, it raises `InvalidRun` unless the tasks' backends name one database. A run whose unique
-    key is taken, even by an earlier one of `runs`, gets the id of the run that has the key.
+    key is taken, even by an earlier one of `runs`, gets the id of the run that has the key. If one task has
+    `send_at_once`, all must have it.
 
     Runs of tenants on several databases are all written before any is committed. The commits follow one
     another. If one fails and runs may exist, its error is also a `PartlyEnqueued`, which names them.
@@ -169,6 +181,18 @@ def enqueue_many(
     for new, columns in prepared:
         by_alias.setdefault(preparation.database(new, columns, using).alias, []).append(columns)
     given_ids = {columns.run_id for new, columns in prepared if new.run_id is not None}
+    if preparation.is_sent_at_once() and at_once.would_join(map(Database, by_alias)):
+        return on_other_connections(partial(_write_all, by_alias, ids, given_ids, at_once.own_transaction))
+    return _write_all(by_alias, ids, given_ids, nullcontext)
+
+
+def _write_all(
+    by_alias: dict[str, list[Columns]],
+    ids: list[UUID],
+    given_ids: set[UUID],
+    block: Callable[[Database], AbstractContextManager[object]],
+) -> list[UUID]:
+    """Insert the rows of each database inside its `block`, and return the run's id for each of `ids`."""
     arrivals = {alias: Arrival(Database(alias), rows, given_ids) for alias, rows in by_alias.items()}
     taken = {run_id: run.run_id for each in arrivals.values() for run_id, run in each.absorbed.items()}
     transactions = Transactions(by_alias if len(by_alias) > 1 else ())
@@ -179,7 +203,7 @@ def enqueue_many(
                 rows = (
                     [row for row in by_alias[alias] if row.run_id not in taken] if taken else by_alias[alias]
                 )
-                with arrivals[alias].writing(), _duplicates_as_run_exists():
+                with block(Database(alias)), arrivals[alias].writing(), _duplicates_as_run_exists():
                     taken |= _insert_many(Database(alias), rows)
     except Error as error:
         if not (transactions.committed or transactions.in_doubt):
@@ -275,21 +299,22 @@ def _copy(database: Database, rows: Sequence[Columns]) -> None:
 
 
 def _copy_lines(rows: Sequence[Columns], now: datetime, added: int) -> str:
-    """Return `rows` in COPY's text format, for the variant of copy_runs.sql with `added` more columns.
+    """Return `rows` in COPY's text format, for the variant of copy_runs.sql with `added` optional parts.
 
     Only backslashes need escaping: `Preparation` refuses tabs and line ends in names, and JSON escapes them.
     No value is empty, so an empty field stands for NULL.
     """
     stamp = f"{now.isoformat()}Z"
-    at_once = f"{stamp}\t{Run.Status.RUNNING}"
+    due_now = f"{stamp}\t{Run.Status.RUNNING}"
     before_key, before_end = "\t" * (added > 0), "\t" * (added > 1)
     lines = [
         f"{row.batch_id or ''}\t{'' if row.batch_stage is None else row.batch_stage}\t"
-        f"{_start(row, now) if row.run_after or row.delay or row.serial_key else at_once}\t{stamp}\t{stamp}"
+        f"{_start(row, now) if row.run_after or row.delay or row.serial_key else due_now}\t{stamp}\t{stamp}"
         f"\t{row.run_id.hex}\t{row.tenant_id or ''}\t{row.task_path}\t{row.args}\t{row.kwargs}"
         f"\t{row.queue_name}\t{row.backend}\t{row.retry_limit}\t{row.priority}\t{row.tick or ''}"
         f"\t{f'{now + row.expires_in}Z' if row.expires_in else row.expires_at or ''}"
-        f"\t{row.trace_context or ''}{before_key}{row.serial_key or ''}{before_end}{row.on_end or ''}\n"
+        f"\t{row.trace_context or ''}{before_key}{row.serial_key or ''}{before_end}{row.on_end or ''}"
+        f"{before_end}{row.timeout or ''}\n"
         for row in rows
     ]
     return "".join(lines).replace("\\", "\\\\")

@@ -59,6 +59,7 @@ class RunView:
     batch_id: UUID | None = None
     batch_stage: int | None = None
     serial_key: str | None = field(default=None, repr=False)
+    timeout: float | None = None
 
 
 _STORED: Final = [column.name for column in fields(RunView) if column.name not in {"state", "saved_state"}]

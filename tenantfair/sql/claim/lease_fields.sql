@@ -18,6 +18,7 @@
 ((run).started_at >= (run).expires_at) IS TRUE AS is_late,
 (run).batch_id,
 (run).key_held_since,
+(run).timeout,
 CASE WHEN (run).wait_until <= (run).claimed_at
     -- The time is _TIMED_OUT of runs/actions/single.py.
     THEN (run).wait_until = '1970-01-01 00:00:00.000001+00' OR (run).pending_signals = '[]'

@@ -48,6 +48,7 @@ BEGIN
         'queue_name', NEW.on_end -> 'queue_name'::text,
         'backend', NEW.on_end -> 'backend'::text,
         'retry_limit', NEW.on_end -> 'retry_limit'::text,
+        'timeout', NEW.on_end -> 'timeout'::text,
         -- Before the backlog that the run was part of, and before any other of the default priority.
         'priority', greatest(NEW.on_end -> 'priority'::text, pg_catalog.to_jsonb(greatest(NEW.priority::integer, 0) + 1)),
         'status', 'waiting',

@@ -330,6 +330,10 @@ class Dispatcher(Service):
         else:
             for held in surplus:
                 self._completer.give_back(held)
+        if batch.to_give_back:
+            # The next claims ask only for free threads, so a large payload is read when it can be used.
+            self._ahead.pause()
+            self._completer.requeue(context.leases.take(batch.to_give_back, have_threads=False))
         for run in batch.poisoned:
             with context.connections.deadline(DISPATCHER):
                 report_poisoned(logger, run, self.config.worker_id, using=self.config.using)

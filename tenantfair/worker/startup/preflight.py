@@ -17,6 +17,7 @@ from tenantfair.backend import USE_SCHEMAS, schema_problem
 from tenantfair.conf import LEAVE_FIFO
 from tenantfair.core.values import queue_problem
 from tenantfair.db import Database, internals
+from tenantfair.db.other_connections import pooled_aliases
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution.sessions import pools
 from tenantfair.monitoring.findings.connections import WorkerSize, shortage
@@ -115,7 +116,7 @@ def check_pools(config: WorkerConfig) -> None:
 
     It only warns for an alias that is neither the default nor the runs', because tasks may never use it.
     """
-    for alias in pools.pooled_aliases():
+    for alias in pooled_aliases():
         try:
             getattr(connections[alias], "pool", None)
         except (ImproperlyConfigured, TypeError, ValueError) as error:

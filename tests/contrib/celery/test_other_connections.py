@@ -72,7 +72,7 @@ def test_a_transaction_that_holds_the_last_connection_sends_at_once(monkeypatch)
 
 
 def test_a_free_connection_of_the_pool_is_used_and_given_back(sessions, monkeypatch):
-    monkeypatch.setattr("tenantfair.execution.sessions.other_connections._POOL_SECONDS", 30)
+    monkeypatch.setattr("tenantfair.db.other_connections._POOL_SECONDS", 30)
     pooled = connection.connection
     connection.close()
 

@@ -8,8 +8,8 @@ from django.db import connection
 from tenantfair import runs
 from tenantfair.compat import signals
 from tenantfair.conf import get_settings
+from tenantfair.db.queries import cancel_queries
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.execution.sessions.queries import cancel_queries
 from tenantfair.models import Run
 from tenantfair.testing import drain
 from tenantfair.worker import EXIT_DRAINED, Worker

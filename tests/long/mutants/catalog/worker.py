@@ -210,10 +210,8 @@ MUTANTS = (
     Mutant(
         "session-kept",
         "A coroutine keeps a session that it has changed.",
-        PythonFunction(
-            "tenantfair.execution.sessions.wrapper.may_change_session", "not _PLAIN.match(sql)", "False"
-        ),
-        "execution/test_wrapper.py::test_any_other_statement_may_change_it",
+        PythonFunction("tenantfair.db.wrapper.may_change_session", "not _PLAIN.match(sql)", "False"),
+        "db/test_wrapper.py::test_any_other_statement_may_change_it",
     ),
     Mutant(
         "reserve-late-loans",

@@ -11,7 +11,7 @@ from weakref import WeakSet
 
 from django.db import Error
 
-from tenantfair.execution.sessions.transactions import in_transaction
+from tenantfair.db.transactions import in_transaction
 from tenantfair.sql import is_packaged
 
 # A SELECT of no table is taken to call a function for its effect, unless it has no parenthesis at all.

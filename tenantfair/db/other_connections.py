@@ -19,8 +19,7 @@ from django.db import connections
 
 from tenantfair.db import internals
 from tenantfair.db.tenant_schemas import with_current_schema
-from tenantfair.execution.sessions.pools import pooled_aliases
-from tenantfair.execution.sessions.wrapper import Wrapper
+from tenantfair.db.wrapper import Wrapper
 
 T = TypeVar("T")
 
@@ -35,6 +34,16 @@ def on_other_connections(function: Callable[[], T]) -> T:
             return thread.submit(copy_context().run, _call, with_current_schema(function)).result()
         finally:
             thread.submit(connections.close_all)
+
+
+def pooled_aliases() -> list[str]:
+    """Return the PostgreSQL aliases that have a pool."""
+    # A copy, because a task in another thread may add an alias.
+    return [
+        alias
+        for alias, database in list(connections.settings.items())
+        if database.get("OPTIONS", {}).get("pool") and connections[alias].vendor == "postgresql"
+    ]
 
 
 def _call(function: Callable[[], T]) -> T:

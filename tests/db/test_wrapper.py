@@ -3,7 +3,7 @@
 from django.db.models import Count
 from psycopg.sql import SQL
 
-from tenantfair.execution.sessions.wrapper import may_change_session
+from tenantfair.db.wrapper import may_change_session
 from tenantfair.models import Run
 from tenantfair.sql import statement
 

@@ -26,6 +26,7 @@ from tenantfair.core.task_options import (
     UniqueKey,
     require_arguments_fit,
     require_on_end_fits,
+    revision_of,
     signature_of,
 )
 from tenantfair.exceptions import InvalidRun, InvalidTenant
@@ -78,6 +79,8 @@ class TenantTask(GenericTask[P, R]):
     send_at_once: bool | None = field(default=None, repr=False)
     # Set by `using(timeout=)`: the run keeps that limit, even if the definition has the same one today.
     stores_timeout: bool | None = field(default=None, repr=False)
+    # How often `task_options()` has been applied. A task with fewer than its definition was replaced by that.
+    options_revision: int | None = field(default=None, repr=False)
     # Set by `tenantfair.task`: `runs` refuses arguments that do not fit, even if the task has no options.
     checks_arguments: bool = field(default=False, repr=False)
     options: TaskOptions = field(init=False, repr=False)
@@ -178,7 +181,9 @@ class TenantTask(GenericTask[P, R]):
             name: value
             for name, value in _arguments(self).items()
             if name not in ("func", "checks_arguments")
-            and not (name in (*OPTION_NAMES, "stores_timeout") and value is defined.get(name))
+            and not (
+                name in (*OPTION_NAMES, "stores_timeout", "options_revision") and value is defined.get(name)
+            )
         }
         return _unpickle, (None if self._is_extension else type(self), self.module_path, changes)
 
@@ -248,7 +253,8 @@ def task_options(
     def decorate(task: T) -> T:
         if not issubclass(type(task), Task):
             raise InvalidTask(f"task_options() takes a Task, not a {type(task).__name__}: put it above @task")
-        return changed(task, **{name: value for name, value in given.items() if value is not None})
+        options = {name: value for name, value in given.items() if value is not None}
+        return changed(task, options_revision=revision_of(task) + 1, **options)
 
     return decorate
 

@@ -1,11 +1,13 @@
 """What a project's first tests try works without preparation."""
 
 import pytest
+from django.db import connection, transaction
 
 from tenantfair import policy, runs, task
 from tenantfair.compat import InvalidTask
-from tenantfair.exceptions import InactiveEngine
-from tenantfair.testing import enqueued
+from tenantfair.exceptions import NotInitialized
+from tenantfair.models import AuditEntry, Policy
+from tenantfair.testing import drain, enqueued
 
 pytestmark = pytest.mark.django_db
 
@@ -44,8 +46,27 @@ def test_a_run_is_explained_under_those_limits():
     assert runs.explain(third.id).ahead == 2
 
 
-@pytest.mark.django_db(transaction=True)
-def test_a_read_commits_no_switch_of_the_engine():
-    policy.put_override("acme", 2)
-    with pytest.raises(InactiveEngine):
-        policy.inspect("acme")
+@pytest.mark.parametrize(
+    "access", ["TestCase", pytest.param("autocommit", marks=pytest.mark.django_db(transaction=True))]
+)
+def test_reads_go_by_the_settings_and_store_nothing(settings, access):
+    assert connection.in_atomic_block == (access == "TestCase")
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "DEFAULT_MAX_ACTIVE_RUNS": 7}
+    *_, third = (notify.using(tenant="acme").enqueue(1) for _ in range(3))
+    before = list(Policy.objects.values()), AuditEntry.objects.count()
+
+    found = policy.inspect("acme")
+
+    assert (found.cap, found.queued, found.mode) == (7, 3, "tenant_fair")
+    assert runs.explain(third.id).ahead == 2
+    assert not runs.explain_tenant("acme").is_legacy
+    assert (list(Policy.objects.values()), AuditEntry.objects.count()) == before
+    assert len(drain()) == 3
+
+
+def test_a_session_that_cannot_write_learns_that_no_worker_has_started():
+    with transaction.atomic(), connection.cursor() as cursor:
+        cursor.execute("SET TRANSACTION READ ONLY")
+        with pytest.raises(NotInitialized):
+            policy.inspect("acme")
+        transaction.set_rollback(True)

@@ -94,6 +94,26 @@ def options_of(task: object) -> TaskOptions:
     return options if isinstance(options, TaskOptions) else NO_OPTIONS
 
 
+def revision_of(task: object) -> int:
+    """Return how often `task_options()` has been applied to a task."""
+    return getattr(task, "options_revision", None) or 0
+
+
+def own_timeout(task: AnyTask, defined: AnyTask) -> float | None:
+    """Return the time limit that a run of `task` must store, because workers know only `defined`.
+
+    Raises `InvalidRun` if `task` is a copy with another option that workers take from the definition.
+    """
+    own, usual = options_of(task), options_of(defined)
+    # A task that was replaced, or whose module was reloaded, is no copy of its definition.
+    is_copy = task.func is defined.func and revision_of(task) >= revision_of(defined)
+    for name in ("retry_on", "retry_backoff", "isolated") if is_copy else ():
+        if getattr(own, name) != getattr(usual, name) and getattr(task, name) is not None:
+            raise InvalidRun(f"{name} cannot be set for one call: set it where {task.module_path} is defined")
+    is_own = getattr(task, "stores_timeout", None) or (is_copy and own.timeout != usual.timeout)
+    return own.timeout if is_own else None
+
+
 def _seconds(value: object, what: str) -> float:
     try:
         return read_seconds(value, 0, _MAX_SECONDS)

@@ -3,23 +3,28 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 from hashlib import sha256
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypeVar
 
+from django.db import DatabaseError, transaction
 from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases, schema
 from tenantfair.conf import Settings, get_settings
-from tenantfair.db import Database
+from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy, WorkerStatus
 from tenantfair.policy.domain import DefaultPolicy, announce, describe, get_default
 from tenantfair.policy.queues import limits_drift, queues_drift
 from tenantfair.quantities import rate_columns
 
+T = TypeVar("T")
+
 _DIGESTS_KEPT: Final = 20
+_CANNOT_WRITE: Final = (sqlstates.READ_ONLY, sqlstates.INSUFFICIENT_PRIVILEGE, sqlstates.LOCK_NOT_AVAILABLE)
 
 # How a worker's settings relate to those in force. See `standing()`.
 Standing = Literal["in_force", "newer", "older", "superseded"]
@@ -55,16 +60,25 @@ def synchronize(using: str | None = None) -> SyncResult:
     return results[databases.aliases(using)[0]]
 
 
-def synchronize_for_test(database: Database) -> bool:
-    """Do what the first worker would, inside a `TestCase` that has set limits. Return whether it did.
+def read_as_synchronized(database: Database, read: Callable[[], T]) -> T | None:
+    """Return `read()` as it will be once the first worker has stored the settings, and store nothing.
 
-    Anywhere else a read must not switch the engine, because FIFO workers may be running.
+    Call it in a legacy domain. It returns None if the FIFO engine is in use, or if the session cannot write.
     """
-    settings = get_settings()
-    if not (database.in_test_case and settings.engine == "tenant_fair"):
-        return False
-    is_from_settings = get_default(using=database.alias).cap == settings.default_max_active_runs
-    return is_from_settings and _synchronize(database.alias, settings).switched
+    settings, alias = get_settings(), database.alias
+    if settings.engine != "tenant_fair" or Policy.objects.using(alias).exclude(settings_digest=None).exists():
+        return None
+    try:
+        with database.read_committed():
+            with database.short_lock_waits():
+                _synchronize(alias, settings)
+            found = read()
+            transaction.set_rollback(True, using=alias)
+    except DatabaseError as error:
+        if sqlstates.sqlstate(error) not in _CANNOT_WRITE:
+            raise
+        return None
+    return found
 
 
 def adopt_settings(alias: str, settings: Settings) -> None:

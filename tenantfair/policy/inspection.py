@@ -20,7 +20,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.policy import queue_caps
-from tenantfair.policy.boot import synchronize_for_test
+from tenantfair.policy.boot import read_as_synchronized
 from tenantfair.policy.domain import Mode
 from tenantfair.policy.options import CONFIGURED, quota_in_force
 from tenantfair.quantities import is_integer, shown
@@ -97,8 +97,9 @@ class Inspection:
 def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspection:
     """Return one scope's effective cap and counts. An unknown scope reads as zeros and is not created.
 
-    Raises `InvalidTenant`, `NotInitialized` before a worker has started, and `InactiveEngine` in a legacy
-    domain, where caps do not apply. `inspect_many()` raises neither of the last two.
+    Before the first worker has started, it answers by the settings. Raises `InvalidTenant`, and
+    `NotInitialized` or `InactiveEngine` with the legacy engine, which has no caps. `inspect_many()` raises
+    neither of the last two.
 
     Inside a transaction that has enqueued, its own runs are counted first, which locks their tenants' counts
     until it ends.
@@ -106,8 +107,8 @@ def inspect(tenant_id: TenantKey | None, *, using: str | None = None) -> Inspect
     scope_key = validate_scope(tenant_id)
     database = Database(placement.locate(scope_key, using))
     row = _read(database, [scope_key])[0]
-    if row["mode"] != "tenant_fair" and synchronize_for_test(database):
-        row = _read(database, [scope_key])[0]
+    if row["mode"] != "tenant_fair":
+        row = read_as_synchronized(database, lambda: _read(database, [scope_key])[0]) or row
     if not row["initialized"]:
         raise NotInitialized
     if row["mode"] != "tenant_fair":

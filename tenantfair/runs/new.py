@@ -24,7 +24,9 @@ from tenantfair.core.task_options import (
     TaskOptions,
     UniqueKey,
     options_of,
+    own_timeout,
     require_arguments_fit,
+    revision_of,
     validate_expires,
     validate_timeout,
 )
@@ -283,6 +285,8 @@ class Preparation:
         queue = _queue(task, task.queue_name)
         inherited, options = run_defaults(task), options_of(task)
         limit = inherited.retry_limit if options.retry_limit is None else options.retry_limit
+        # A copy's `isolated=False` equals the default.
+        has_options = options != NO_OPTIONS or revision_of(task) > 0
         defaults = _TaskDefaults(
             task,
             task.module_path,
@@ -291,12 +295,10 @@ class Preparation:
             self._settings.retry_limit if limit is None else limit,
             task_priority(task),
             inherited,
-            None if options == NO_OPTIONS else options,
+            options if has_options else None,
             None if options.on_end is None else _on_end(options.on_end),
-            options.timeout if options.timeout and _has_own_timeout(task, defined) else None,
+            own_timeout(task, defined) if has_options else None,
         )
-        if defaults.options is not None:
-            _require_storable(task, defined)
         self._at_once.add(options.send_at_once)
         self._tasks[id(task)] = defaults
         return defaults
@@ -368,21 +370,6 @@ def _definition(task: AnyTask) -> AnyTask:
     if task.func.__module__ in _SCRIPTS:
         raise InvalidRun(f"no worker can import {task.module_path!r:.200}; {_WHERE_TASKS_GO}")
     return importable
-
-
-def _has_own_timeout(task: AnyTask, defined: AnyTask) -> bool:
-    return getattr(task, "stores_timeout", None) or options_of(task).timeout != options_of(defined).timeout
-
-
-def _require_storable(task: AnyTask, defined: AnyTask) -> None:
-    """Raise `InvalidRun` if a copy has changed an option that workers take from the definition."""
-    # After its module was reloaded, a task has other functions and classes, without being a copy.
-    if task.func is not defined.func:
-        return
-    own, usual = options_of(task), options_of(defined)
-    for name in ("retry_on", "retry_backoff", "isolated"):
-        if getattr(own, name) != getattr(usual, name) and getattr(task, name) is not None:
-            raise InvalidRun(f"{name} cannot be set for one call: set it where {task.module_path} is defined")
 
 
 def _check_arguments(new: NewRun) -> None:

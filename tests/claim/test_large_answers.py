@@ -119,3 +119,14 @@ def test_a_run_whose_payloads_are_lost_with_the_connection_is_claimed_again():
     connection.close()
     Run.objects.update(claimed_at=LONG_AGO)
     assert [(lease.attempt, lease.args) for lease in claim_due(1).leases] == [(2, [LARGE])]
+
+
+def test_a_claim_ahead_reads_no_large_payload_and_lets_no_run_pass_it():
+    sizes = [1, 20_000, 300_000, 1]
+    ids = runs.enqueue_many(runs.NewRun(task=echo, args=["x" * size]) for size in sizes)
+
+    batch = claim_due(4, ahead=True)
+
+    assert [(each.run_id, len(each.args[0])) for each in batch.leases] == [(ids[0], 1), (ids[1], 20_000)]
+    assert [each.run_id for each in batch.to_give_back] == ids[2:]
+    assert batch.to_give_back[0].args is None

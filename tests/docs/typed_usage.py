@@ -7,6 +7,7 @@ from uuid import UUID
 from tenantfair import RunContext, runs, task
 from tenantfair.backend import TenantTask, for_tenant, task_options
 from tenantfair.runs import NewRun
+from tenantfair.tenants import current_tenant
 
 
 @task
@@ -48,6 +49,9 @@ async def right(any_task: TenantTask) -> None:
     assert_type(export.using(tenant=7).enqueue(rows=1).return_value, int)
     assert_type(stream.enqueue(1).return_value, int)
     assert_type(for_tenant(task_options(timeout=1)(book), "acme").enqueue(1).return_value, str)
+    once = book.using(tenant_id="acme", timeout="1m", retry_limit=0, expires=60, unique_key=7)
+    assert_type(once.enqueue(1).return_value, str)
+    runs.cancel_many(tenant_id=current_tenant())
     runs.enqueue_batch([NewRun.of(export, 1), NewRun.of(any_task, 1, 2)])
 
 
@@ -55,6 +59,8 @@ def wrong() -> None:
     book.enqueue("1")  # rejected
     book.using(tenant="acme").enqueue()  # rejected
     book.using(tenant=1.5)  # rejected
+    book.using(tenat="acme")  # rejected
+    book.using(serial_key=str)  # rejected
     book.delay(1)  # rejected
     fetch.enqueue(1)  # rejected
     send.enqueue(to="ada")  # rejected

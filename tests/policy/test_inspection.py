@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import uuid
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -11,11 +12,13 @@ from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
 from tenantfair import policy
+from tenantfair.conf import get_settings
 from tenantfair.exceptions import (
     InactiveEngine,
     NotInitialized,
 )
 from tenantfair.models import Partition, Run, Schedule
+from tenantfair.policy.boot import adopt_settings
 from tenantfair.sql import load
 from tests.policy.support import FUTURE, PAST, claimed, make_run, queue, started, unchanged
 
@@ -89,12 +92,14 @@ def test_inspect_of_none_is_the_tenantless_scope(initialised: None) -> None:
     assert policy.inspect(None).scope_key == ""
 
 
-def test_inspect_before_the_first_boot_says_not_initialised() -> None:
+def test_inspect_with_the_settings_of_fifo_says_not_initialised(settings) -> None:
+    settings.TENANTFAIR = {"ENGINE": "legacy"}
     with pytest.raises(NotInitialized):
         policy.inspect("acme")
 
 
 def test_inspect_in_a_legacy_domain_says_so() -> None:
+    adopt_settings("default", replace(get_settings(), engine="legacy"))
     policy.put_default(3)
 
     with pytest.raises(InactiveEngine) as caught:

@@ -24,7 +24,7 @@ from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
 from tenantfair.models import Batch, Partition, Run, WorkerStatus
 from tenantfair.models.runs import HAS_FAILED
 from tenantfair.policy import get_default
-from tenantfair.policy.boot import synchronize_for_test
+from tenantfair.policy.boot import read_as_synchronized
 from tenantfair.runs.attempts import isolating
 from tenantfair.runs.batches import reading as batches
 from tenantfair.runs.explanation import Explanation, blockers, server_waits, without_server_wait
@@ -112,8 +112,10 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     params = {"run_id": run_id, "now": now, "queues": queues, "limit": AHEAD_LIMIT, "not_due": list(NOT_DUE)}
     if not (rows := database.dicts("explain_run", params | {"queue": queue})):
         raise RunNotFound(run_id)
-    if rows[0]["is_legacy"] and synchronize_for_test(database):
-        return explain_run_at(now, run_id, database)
+    if rows[0]["is_legacy"] and (
+        found := read_as_synchronized(database, lambda: explain_run_at(now, run_id, database))
+    ):
+        return found
     capacity = capacity.for_tenants([rows[0]["tenant_id"] or TENANTLESS_SCOPE], database)
     (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
     if moving_to is not None:
@@ -127,6 +129,10 @@ def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) 
     """Explain a tenant at `now`; None is the database's clock."""
     capacity = read_capacity(database.alias)
     (explanation,) = _of_tenants(now, [scope_key], capacity, database).values()
+    if explanation.is_legacy and (
+        found := read_as_synchronized(database, lambda: explain_tenant_at(now, scope_key, database))
+    ):
+        return found
     explanation = _with_obstacle(_with_isolation(now, explanation, database), capacity, database)
     explanation = _with_last_error(_with_server_wait(explanation, capacity, database), database)
     return _with_bound(now, explanation, capacity, database)

@@ -263,7 +263,7 @@ def test_the_fifo_engine_has_two_names() -> None:
     assert reading(TENANT_MODE="single", ENGINE="fifo") == reading(TENANT_MODE="single", ENGINE="legacy")
 
 
-@pytest.mark.parametrize("key", ["KEEP_CONNECTIONS", "DRAIN_TIMEOUT", "MAX_PAYLOAD_BYTES"])
+@pytest.mark.parametrize("key", ["KEEP_CONNECTIONS", "DRAIN_TIMEOUT"])
 def test_stating_auto_changes_nothing_and_stating_a_value_ends_it(key):
     assert reading(**{key: "auto"}) == reading()
     assert reading().automatic - reading(**{key: getattr(reading(), key.lower())}).automatic == {key}

@@ -34,7 +34,7 @@ def test_it_raises_the_tasks_own_exception_once_the_outcome_is_stored(task, retr
 
 def test_it_raises_for_a_result_that_cannot_be_stored(settings):
     settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 10}
-    enqueue(tasks.nested, 20)
+    enqueue(tasks.pair, 1, 2)
     with pytest.raises(InvalidPayload, match="MAX_PAYLOAD_BYTES is 10"):
         drain(raise_errors=True)
 

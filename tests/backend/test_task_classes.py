@@ -76,3 +76,10 @@ def test_it_is_enqueued_for_its_tenant_and_runs_with_its_own_methods():
 
     assert (run.tenant_id, run.retry_limit) == ("acme", 7)
     assert [outcome.result for outcome in drain()] == ["mail: sent"]
+
+
+def test_using_leaves_a_name_of_the_projects_class_to_that_class():
+    bound = for_tenant(plain, "acme")
+    assert options_of(bound.using(retry_limit=1)) == TaskOptions(retry_limit=1)
+    with pytest.raises(TypeError, match="timeout"):
+        bound.using(timeout=3)

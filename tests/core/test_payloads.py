@@ -271,3 +271,10 @@ def test_formatting_that_fails_leaves_a_fixed_text(monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr(traceback.TracebackException, "from_exception", refuse)
     assert "cannot be formatted" in errors.error_record(ValueError())["traceback"]
+
+
+def test_the_default_limit_is_16_mib_and_the_error_names_its_setting():
+    largest = "x" * (16 * 2**20 - 2)
+    assert payloads.normalize(largest, what="result") == largest
+    with pytest.raises(InvalidPayload, match="MAX_PAYLOAD_BYTES is 16777216"):
+        payloads.encode(f"{largest}x", what="result")

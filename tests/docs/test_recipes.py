@@ -401,3 +401,42 @@ def test_a_fan_out_beyond_its_quota_sends_each_item_once():
 
     assert (runs.get(parent).state, runs.get(parent).failures) == ("completed", 0)
     assert sorted(run.args[0] for run in Run.objects.exclude(run_id=parent)) == list(range(14))
+
+
+def test_a_backfill_takes_two_threads_and_nothing_of_a_customers_cap(recipes):
+    policy.synchronize()
+    policy.put_override("acme", 1)
+    batch_id = sys.modules["shop.backfills"].start_backfill(["acme", *range(49)])
+    runs.enqueue(add, args=[1], tenant_id="acme")
+
+    leases = claim_due(20, allow_in_transaction=True).leases
+
+    assert sorted(lease.tenant_id for lease in leases) == ["acme", "backfill", "backfill"]
+    runs.finish([runs.Completed(lease, None) for lease in leases])
+    drain(raise_errors=True)
+    assert runs.get_batch(batch_id).completed == 50
+
+
+def test_an_erasure_finishes_after_the_run_that_is_still_running(recipes, monkeypatch):
+    erasing = sys.modules["shop.erasing"]
+    monkeypatch.setattr(erasing, "delete_own_rows", deleted := Mock())
+    policy.synchronize()
+    runs.enqueue_many(runs.NewRun(task=add, args=[1], tenant_id="acme") for _ in range(3))
+    (lease,) = claim_due(1, allow_in_transaction=True).leases
+
+    erasing.close_account("acme")
+    assert [type(each) for each in drain(raise_errors=True)] == [runs.Snoozed]
+    deleted.assert_not_called()
+    runs.finish([runs.Completed(lease, None)])
+    drain(now="11s", raise_errors=True)
+
+    deleted.assert_called_once_with("acme")
+    assert list(Run.objects.values_list("tenant_id", "status")) == [(None, "completed")]
+
+
+def test_a_job_of_rq_keeps_its_time_limit_and_its_retries(recipes):
+    converting = sys.modules["shop.converting"]
+    run = runs.get(converting.start_conversion("acme").id)
+
+    assert (run.timeout, run.retry_limit) == (600, 2)
+    assert converting.convert.options.retry_delay(2) == timedelta(seconds=30)

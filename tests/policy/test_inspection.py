@@ -93,7 +93,7 @@ def test_inspect_of_none_is_the_tenantless_scope(initialised: None) -> None:
 
 
 def test_inspect_with_the_settings_of_fifo_says_not_initialised(settings) -> None:
-    settings.TENANTFAIR = {"ENGINE": "legacy"}
+    settings.TENANTFAIR = {"TENANT_MODE": "none"}
     with pytest.raises(NotInitialized):
         policy.inspect("acme")
 

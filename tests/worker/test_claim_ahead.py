@@ -233,6 +233,21 @@ class TestWorker:
 
         assert claimed == 2
 
+    def test_a_large_payload_is_read_only_for_a_free_thread(self, gate):
+        runs.enqueue_many(
+            runs.NewRun(task=worker_tasks.meet_with, args=[f"{gate} {n}", "x" * 300_000], tenant_id="a")
+            for n in range(10)
+        )
+
+        with running(worker := Worker(concurrency=2, listen=False, interval=NEVER)):
+            until(lambda: len(self.started(gate)) == 2, "two tasks start")
+            waiting = len(worker._runtimes[0].context.ahead)
+            self.open_all(gate)
+            until(lambda: not Run.objects.exclude(status="completed"), "all runs complete")
+
+        assert waiting == 0
+        assert [(run.result, len(run.worker_ids)) for run in Run.objects.all()] == [(300_000, 1)] * 10
+
     def test_no_waiting_lease_gets_a_thread_of_the_reserve(self, gate, clock, settings):
         settings.TENANTFAIR = {"DEFAULT_MAX_ACTIVE_RUNS": 100, "SHARE": "slots"}
         self.enqueue(gate, 10)

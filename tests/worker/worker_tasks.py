@@ -93,6 +93,12 @@ def meet(context: Any, name: str) -> list[bool]:
     return [context.still_owner(), context.should_yield()]
 
 
+@task(takes_context=True)
+def meet_with(context: Any, name: str, payload: str) -> int:
+    meet.func(context, name)
+    return len(payload)
+
+
 @task
 async def meet_async(name: str) -> int:
     GATES[f"{name} started"].set()

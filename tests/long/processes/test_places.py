@@ -78,6 +78,15 @@ def test_results_errors_logs_spans_and_signals_arrive_once(stage, place):
     ]
 
 
+def test_the_time_limit_of_a_call_stops_a_task_that_has_none(stage):
+    call = "wait.using(tenant='acme', timeout=1, retry_limit=0)"
+    stage.manage("shell", "-c", f"from tests.long.processes.place_tasks import wait; {call}.enqueue()")
+    (run,) = stage.query("SELECT run_id::text FROM tenantfair_run")
+
+    (error,) = finished(stage, run["run_id"])["errors"]
+    assert error["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"
+
+
 def test_finally_runs_at_a_time_limit_a_cancel_and_a_drain(stage):
     (late,) = stage.enqueue("place_tasks.overrun")
     assert finished(stage, late)["errors"][0]["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"

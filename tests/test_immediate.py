@@ -90,7 +90,7 @@ def test_a_tenant_is_refused_where_there_are_none(settings):
 
 
 @pytest.mark.parametrize(
-    ("args", "error"), [((1, 2, 3), TypeError), (("\0",), InvalidPayload), (("x" * 300_000,), InvalidPayload)]
+    ("args", "error"), [((1, 2, 3), TypeError), (("\0",), InvalidPayload), (("x" * 2**24,), InvalidPayload)]
 )
 def test_arguments_are_checked_at_the_enqueue(args, error):
     with pytest.raises(error):

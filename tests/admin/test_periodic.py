@@ -283,11 +283,12 @@ def test_the_refusal_of_a_schedule_without_a_tenant_names_the_setting():
         *(("timezone", typed, "Did you mean 'Europe/Berlin'?") for typed in ("europe/berlin", "Berlin")),
         ("timezone", "GMT+2", "no time zone has this name. Use a region"),
         ("args", "[1, 2]", "too many positional arguments"),
-        ("args", f'["{"x" * 300_000}"]', "bytes"),
+        pytest.param("args", f'["{"x" * 300_000}"]', "MAX_PAYLOAD_BYTES", id="large"),
     ],
     ids=lambda value: value[:20],
 )
-def test_a_refusal_says_what_is_wrong(admin_client, field, typed, reason):
+def test_a_refusal_says_what_is_wrong(settings, admin_client, field, typed, reason):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 256 * 1024}
     (error,) = errors_of(admin_client.post(url("add"), TYPED | {field: typed}))[field]
 
     assert reason in error

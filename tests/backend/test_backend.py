@@ -132,7 +132,7 @@ class TestEnqueue:
             b"\xff",
             tasks.nested(100),
             tasks.nested(20_000),
-            "x" * 300_000,
+            "x" * 2**24,
         ],
         ids=["nan", "infinity", "NUL", "NUL in a key", "surrogate", "bytes", "deep", "deeper", "large"],
     )

@@ -1,10 +1,20 @@
 """The options of `drain()` work for Celery's tasks."""
 
 import pytest
+from celery import Celery
 
 from tenantfair.testing import drain
+from tests.contrib.celery import project
 
 pytestmark = pytest.mark.django_db
+
+
+@pytest.fixture
+def app(monkeypatch):
+    monkeypatch.setattr(
+        project, "app", app := Celery("drained", broker="tenantfair://", set_as_current=False)
+    )
+    return app
 
 
 def test_a_countdown_counts_from_the_simulated_time(app):

@@ -170,10 +170,11 @@ def test_pending_signals_are_bounded_in_number() -> None:
     assert snapshot(run) == before
 
 
-def test_pending_signals_are_bounded_in_bytes() -> None:
+def test_pending_signals_are_bounded_in_bytes(settings) -> None:
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 256 * 1024}
     run = run_in("queued")
     runs.signal(run.run_id, "x" * 200_000)
-    with pytest.raises(InvalidPayload, match="together"):
+    with pytest.raises(InvalidPayload, match=r"pending signals .* MAX_PAYLOAD_BYTES"):
         runs.signal(run.run_id, "x" * 100_000)
     assert len(runs.get(run.run_id).pending_signals) == 1
 

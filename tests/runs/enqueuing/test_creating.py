@@ -230,7 +230,7 @@ def test_no_runs_are_no_statement(django_assert_num_queries: Any) -> None:
         assert runs.enqueue_many([]) == []
 
 
-UNSTORABLE = [float("nan"), "a\x00", "\ud800", {1}, object(), b"\xff", "x" * 300_000]
+UNSTORABLE = [float("nan"), "a\x00", "\ud800", {1}, object(), b"\xff", "x" * 2**24]
 INVALID_RUNS: dict[str, dict[str, Any]] = {
     "no task": {"task": not_a_task},
     "a path": {"task": "tests.support.tasks.add"},
@@ -281,10 +281,11 @@ def test_arguments_that_cannot_be_stored_are_refused_before_sql(
     assert nothing_written()
 
 
-def test_args_and_kwargs_share_one_limit() -> None:
+def test_args_and_kwargs_share_one_limit(settings) -> None:
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 256 * 1024}
     half = "x" * (128 * 1024 - 10)
     runs.enqueue(add, args=[half], kwargs={"k": half[:-10]}, tenant_id="acme")
-    with pytest.raises(InvalidPayload, match="together"):
+    with pytest.raises(InvalidPayload, match=r"args and kwargs .* MAX_PAYLOAD_BYTES is 262144"):
         runs.enqueue(add, args=[half], kwargs={"k": half + "x" * 20}, tenant_id="acme")
 
 

@@ -140,3 +140,9 @@ def told() -> list[tuple[str, str]]:
 def unshared_threads(settings):
     """Let one tenant take all threads of a worker."""
     settings.TENANTFAIR = settings.TENANTFAIR | {"SHARE": "starts"}
+
+
+@pytest.fixture
+def small_payloads(settings):
+    """Lower the limit of payloads to 256 KiB, which is quicker to exceed."""
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 256 * 1024}

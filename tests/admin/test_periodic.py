@@ -287,8 +287,8 @@ def test_the_refusal_of_a_schedule_without_a_tenant_names_the_setting():
     ],
     ids=lambda value: value[:20],
 )
-def test_a_refusal_says_what_is_wrong(settings, admin_client, field, typed, reason):
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 256 * 1024}
+@pytest.mark.usefixtures("small_payloads")
+def test_a_refusal_says_what_is_wrong(admin_client, field, typed, reason):
     (error,) = errors_of(admin_client.post(url("add"), TYPED | {field: typed}))[field]
 
     assert reason in error

@@ -82,8 +82,8 @@ UNSTORABLE = {
     "65 deep": nested(65),
     "20,000 deep": nested(20_000),
     "200 MB": "x" * 200_000_000,
-    "a little too large": "x" * (2**24 - 1),
-    "too large in bytes only": "\N{SNOWMAN}" * (6 * 2**20),
+    "a little too large": "x" * (256 * 1024 - 1),
+    "too large in bytes only": "\N{SNOWMAN}" * (100 * 1024),
     "shared without end": doubling(),
     "an integer of 5,000 digits": 10**5000,
     "such an integer in a list": [10**5000],
@@ -92,6 +92,7 @@ UNSTORABLE = {
 }
 
 
+@pytest.mark.usefixtures("small_payloads")
 @pytest.mark.parametrize("value", UNSTORABLE.values(), ids=UNSTORABLE.keys())
 def test_what_cannot_be_stored_is_refused_by_one_error(value: object) -> None:
     with pytest.raises(InvalidPayload, match=r"^result "):
@@ -130,7 +131,7 @@ def test_values_come_out_as_django_tasks_normalises_them(value: object, stored: 
 def test_the_limits_are_those_of_the_settings(settings: Any) -> None:
     settings.TENANTFAIR = {"MAX_PAYLOAD_BYTES": 10, "MAX_PAYLOAD_DEPTH": 2}
     assert payloads.encode("12345678", what="args") == '"12345678"'
-    with pytest.raises(InvalidPayload, match="limit is 10"):
+    with pytest.raises(InvalidPayload, match="MAX_PAYLOAD_BYTES is 10"):
         payloads.encode("\N{LATIN SMALL LETTER E WITH ACUTE}" * 5, what="args")
     with pytest.raises(InvalidPayload, match="2 deep"):
         payloads.encode([[[]]], what="args")

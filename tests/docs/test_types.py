@@ -1,4 +1,4 @@
-"""The code of the README, the manual and the example passes mypy and pyright, and wrong calls do not."""
+"""The code of the README, the tutorial and the example passes mypy and pyright, and wrong calls do not."""
 
 import json
 import os

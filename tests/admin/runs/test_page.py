@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 import uuid
+from itertools import product
 from typing import Any
 
 import pytest
@@ -451,3 +453,20 @@ def test_a_role_that_may_not_read_progress_sees_the_rest_of_a_running_run(reader
         )
         assert reader.get(run_url(run.pk)).status_code == 200
         cursor.execute("RESET ROLE")
+
+
+def test_the_list_of_runs_reads_no_large_payload(admin_client: Client) -> None:
+    large = os.urandom(100_000).hex()
+    run_in("completed", args=[large], kwargs={"a": large}, state=large, result=large)
+    sizes: list[int] = []
+
+    def measure(execute: Any, sql: str, params: Any, many: bool, context: Any) -> None:
+        execute(sql, params, many, context)
+        answer = context["cursor"].pgresult
+        cells = product(range(answer.ntuples), range(answer.nfields))
+        sizes.extend(len(answer.get_value(*cell) or b"") for cell in cells)
+
+    with connection.execute_wrapper(measure):
+        assert len(listed(admin_client, "?state=completed")) == 1
+
+    assert max(sizes) < 10_000

@@ -170,8 +170,8 @@ def test_pending_signals_are_bounded_in_number() -> None:
     assert snapshot(run) == before
 
 
-def test_pending_signals_are_bounded_in_bytes(settings) -> None:
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 256 * 1024}
+@pytest.mark.usefixtures("small_payloads")
+def test_pending_signals_are_bounded_in_bytes() -> None:
     run = run_in("queued")
     runs.signal(run.run_id, "x" * 200_000)
     with pytest.raises(InvalidPayload, match=r"pending signals .* MAX_PAYLOAD_BYTES"):
@@ -179,6 +179,7 @@ def test_pending_signals_are_bounded_in_bytes(settings) -> None:
     assert len(runs.get(run.run_id).pending_signals) == 1
 
 
+@pytest.mark.usefixtures("small_payloads")
 @pytest.mark.parametrize("value", UNSTORABLE.values(), ids=UNSTORABLE.keys())
 def test_an_unstorable_signal_is_refused(value: object) -> None:
     run = run_in("waiting")

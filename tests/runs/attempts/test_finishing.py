@@ -441,6 +441,7 @@ def test_the_last_ten_errors_are_kept() -> None:
     assert [error["traceback"] for error in run.errors] == [str(number) for number in range(1, 11)]
 
 
+@pytest.mark.usefixtures("small_payloads")
 @pytest.mark.parametrize("value", UNSTORABLE.values(), ids=UNSTORABLE.keys())
 def test_an_unstorable_result_fails_its_run_and_no_other(value: object) -> None:
     bad, good = claimed_lease(), claimed_lease()

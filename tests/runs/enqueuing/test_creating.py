@@ -281,8 +281,8 @@ def test_arguments_that_cannot_be_stored_are_refused_before_sql(
     assert nothing_written()
 
 
-def test_args_and_kwargs_share_one_limit(settings) -> None:
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 256 * 1024}
+@pytest.mark.usefixtures("small_payloads")
+def test_args_and_kwargs_share_one_limit() -> None:
     half = "x" * (128 * 1024 - 10)
     runs.enqueue(add, args=[half], kwargs={"k": half[:-10]}, tenant_id="acme")
     with pytest.raises(InvalidPayload, match=r"args and kwargs .* MAX_PAYLOAD_BYTES is 262144"):

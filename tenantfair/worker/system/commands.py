@@ -9,6 +9,7 @@ import os
 import re
 import sys
 import tempfile
+import time
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -86,7 +87,7 @@ def passes_on_temporary_path() -> bool:
         with suppress(OSError):
             status = os.stat(path)
             # `tempfile` gives nobody else any access.
-            if not status.st_mode & 0o077 and status.st_ctime >= psutil.Process().create_time():
+            if not status.st_mode & 0o077 and status.st_ctime >= _started_at():
                 return True
     return False
 
@@ -106,6 +107,13 @@ def _original_environment() -> dict[str, str] | None:
         if all("=" in entry[1:] for entry in entries):
             return dict(entry.split("=", 1) for entry in reversed(entries))
     return None
+
+
+def _started_at() -> float:
+    started = psutil.Process().create_time()
+    if sys.platform == "linux":  # psutil counts from the boot, whose time Linux rounds down to a second
+        started += time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) - psutil.boot_time()
+    return started
 
 
 def _script() -> str:

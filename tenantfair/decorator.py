@@ -29,6 +29,14 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
+if TYPE_CHECKING:
+
+    class _ContextTask(TenantTask[P, R]):
+        """A task with `takes_context`. Unlike an enqueue, a direct call passes the context."""
+
+        def call(self, context: RunContext, /, *args: P.args, **kwargs: P.kwargs) -> R: ...  # type: ignore[override]
+        async def acall(self, context: RunContext, /, *args: P.args, **kwargs: P.kwargs) -> R: ...  # type: ignore[override]
+
 
 class TaskKeywords(TypedDict, total=False):
     """The keywords of `@task`: Django's, and those of `task_options()`."""
@@ -61,9 +69,9 @@ class _ContextDecorator(Protocol):
     @overload
     def __call__(
         self, function: Callable[Concatenate[RunContext, P], Coroutine[Any, Any, R]], /
-    ) -> TenantTask[P, R]: ...
+    ) -> _ContextTask[P, R]: ...
     @overload
-    def __call__(self, function: Callable[Concatenate[RunContext, P], R], /) -> TenantTask[P, R]: ...
+    def __call__(self, function: Callable[Concatenate[RunContext, P], R], /) -> _ContextTask[P, R]: ...
 
 
 @overload

@@ -55,7 +55,7 @@ class Import(models.Model):
             return f"{self.transaction_count} transaction{pluralize(self.transaction_count)} booked"
         end = self.stopped_as or (self.booked_at and f"refused, {self.problem}")
         # Counted now, because a part that was running at a cancel may have ended since.
-        if end and (count := self.transaction_set.count()):
+        if end and (count := Transaction.objects.filter(statement=self).count()):
             return f"stopped after {count} transaction{pluralize(count)}; upload it again to book the rest"
         return end or ""
 

@@ -17,8 +17,10 @@ def submit(customer: Customer, file_name: str, content: str, digest: str = "") -
     Customer.objects.select_for_update(no_key=True).get(pk=customer.pk)
     # A file that was refused may only have been read in the wrong encoding.
     same_bytes = Q(digest=digest) & ~Q(digest="") & (Q(problem="") | Q(transaction__isnull=False))
-    statement = customer.import_set.filter(Q(content=content) | same_bytes).first()
-    statement = statement or customer.import_set.create(file_name=file_name, content=content, digest=digest)
+    statement = Import.objects.filter(Q(content=content) | same_bytes, customer=customer).first()
+    statement = statement or Import.objects.create(
+        customer=customer, file_name=file_name, content=content, digest=digest
+    )
     book(statement)
     return statement
 

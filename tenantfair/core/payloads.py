@@ -15,6 +15,7 @@ from contextvars import ContextVar
 from dataclasses import replace
 from decimal import Decimal
 from json.encoder import encode_basestring
+from types import NoneType
 from typing import Any, Final, NoReturn
 
 from tenantfair import frameworks
@@ -23,6 +24,8 @@ from tenantfair.exceptions import InvalidPayload
 
 # Longer containers are written piece by piece, which ends early when they are too large.
 _FLAT_ITEMS: Final = 64
+_FLAT_ROW_BYTES: Final = 4096
+_LEAVES: Final = (str, bytes, int, float, NoneType)
 
 USE_JSON: Final = "Use JSON values: a model's pk, str() of a UUID or a Decimal, isoformat() of a date."
 
@@ -88,7 +91,7 @@ def require_bounded(value: object, *, what: str) -> None:
         room -= 1 + (len(item) if isinstance(item, (str, bytes)) else 0)
         if room < 0:
             raise too_large(f"{what} has", limits.max_payload_bytes)
-        if isinstance(item, (str, bytes)) or not isinstance(item, (Mapping, Sequence)):
+        if isinstance(item, _LEAVES) or not isinstance(item, (Mapping, Sequence)):
             return
         if depth == limits.max_payload_depth:
             raise InvalidPayload(f"{what} is nested more than {limits.max_payload_depth} deep")
@@ -162,6 +165,10 @@ class _Writer:
         self._length = 0
 
     def write(self, value: object, depth: int) -> None:
+        # Most of a large payload is rows of a few short values.
+        if 0 < depth < self.max_depth and (flat := _flat(value, _FLAT_ROW_BYTES)) is not None:
+            self._add(flat)
+            return
         match value:
             case None:
                 self._add("null")

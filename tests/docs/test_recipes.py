@@ -421,7 +421,9 @@ def test_an_erasure_finishes_after_the_run_that_is_still_running(recipes, monkey
     erasing = sys.modules["shop.erasing"]
     monkeypatch.setattr(erasing, "delete_own_rows", deleted := Mock())
     policy.synchronize()
-    runs.enqueue_many(runs.NewRun(task=add, args=[1], tenant_id="acme") for _ in range(3))
+    runs.enqueue_many(
+        runs.NewRun(task=add, args=[1], tenant_id="acme", run_after=due) for due in (None, "5s")
+    )
     (lease,) = claim_due(1, allow_in_transaction=True).leases
 
     erasing.close_account("acme")

@@ -65,6 +65,7 @@ def wrong() -> None:
     fetch.enqueue(1)  # rejected
     send.enqueue(to="ada")  # rejected
     export.using(tenant="acme").enqueue("1")  # rejected
+    export.call(1)  # rejected
     stream.enqueue(1, 2)  # rejected
     NewRun.of(book, [1])  # rejected
     task(retry_limit="5")  # rejected

@@ -128,7 +128,7 @@ def test_a_soft_limit_in_a_query_reaches_the_callbacks_after_one_start(stage, mo
     monkeypatch.setenv("PROCESS_SOFT_LIMIT", "0" if is_child else "2")
     options = "soft_time_limit=2, link=body.si([1]), link_error=body.si([2])"
     send(stage, f"hang.apply_async(['query'], {options})", f"slow_query.apply_async({options})")
-    stage.start_worker(f"--pool={pool}", "--concurrency=2")
+    stage.start_worker(f"--pool={pool}", "--concurrency=2", "--reserve=0")
 
     until(
         lambda: not stage.query("SELECT id FROM tenantfair_run WHERE finished_at IS NULL"), "all have ended"

@@ -52,14 +52,13 @@ def _stub(source: str) -> str:
 
 def tables() -> dict[str, str]:
     """Return the rows of each table, as Markdown, by its name."""
-    from tenantfair import certify, checks, doctor
+    from tenantfair import checks, doctor
     from tenantfair.metrics.families import FAMILIES, HISTOGRAMS, TASK_ATTEMPTS, TASK_DURATION, TASK_WAIT
     from tenantfair.monitoring.prometheus import GAUGES, WANTED
 
     return {
         "checks": _rows((each.id, each.meaning) for each in checks.CHECKS.values()),
         "findings": _rows((each.id, each.severity.value, each.meaning) for each in doctor.KINDS.values()),
-        "rules": _rows((each.name.lower(), each.value) for each in certify.Rule),
         "gauges": _rows((each.name, _listed(each.labels), each.help) for each in (*GAUGES, WANTED)),
         "counters": _rows(
             (

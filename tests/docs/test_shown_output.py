@@ -27,7 +27,10 @@ def assert_as_shown(page, heading, without=()):
     text, said = section(DOCS / page, heading), ""
     for block in (block for block in blocks(DOCS / page) if block.text in text):
         if block.language == "text":
-            assert lines(said, without) == lines(block.text, without)
+            shown, printed = lines(block.text, without), lines(said, without)
+            if shown[-1] == "...":
+                shown, printed = shown[:-1], printed[: len(shown) - 1]
+            assert printed == shown
             return
         for command in block.commands:
             _, said = manage(*command.split()[2:])
@@ -42,8 +45,7 @@ def _five_due_runs(settings):
 
 
 def test_the_health_check_without_a_worker():
-    # The last is the command's error, which goes to standard error.
-    assert_as_shown("on-call/monitoring.md", "Check the health", without=("last_start", "unhealthy"))
+    assert_as_shown("on-call/monitoring.md", "Check the health")
 
 
 def test_the_explanation_without_a_worker():

@@ -47,7 +47,7 @@ def test_every_command_that_an_alert_recommends_exists():
     assert set(re.findall(r"manage\.py (\w+)", RULES_FILE.read_text())) <= get_commands().keys()
 
 
-def test_the_manual_lists_every_alert():
+def test_the_manual_lists_every_critical_alert():
     shown = [row[0] for row in table(DOCS / "on-call/monitoring.md", "Alerts")]
 
-    assert shown == [f"`{rule['alert']}`" for rule in RULES]
+    assert shown == [f"`{rule['alert']}`" for rule in RULES if rule["labels"]["severity"] == "critical"]

@@ -17,7 +17,7 @@ from tenantfair import databases, placement
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads
 from tenantfair.db import sqlstates
-from tenantfair.exceptions import BacklogFull, DatabasesUnavailable, InvalidRun, RunExists
+from tenantfair.exceptions import BacklogFull, DatabasesUnavailable, InvalidPayload, InvalidRun, RunExists
 from tenantfair.models import Batch
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.batches.members import Members, backend_database, stored, with_tenant
@@ -28,6 +28,8 @@ from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
 
 # How many members are in memory at once.
 _CHUNK_ROWS: Final = 1_000
+# A worker inserts a stage in the commit that also stores other tenants' outcomes.
+MOST_LATER_RUNS: Final = 5_000
 
 
 def enqueue_batch(
@@ -126,6 +128,9 @@ class _Later:
     @classmethod
     def prepare(cls, batch: Members, stages: Sequence[list[NewRun]], reports: list[NewRun]) -> _Later:
         """Validate the runs. Raises `InvalidPayload` unless they fit `MAX_PAYLOAD_BYTES` together."""
+        advice = "; let a member add a large stage with enqueue_many(batch_id=)"
+        if sum(map(len, stages)) > MOST_LATER_RUNS:
+            raise InvalidPayload(f"then has more than {MOST_LATER_RUNS:,} runs{advice}")
         *then, on_failure = everything = [
             [
                 stored(row, is_id_given=new.run_id is not None)
@@ -135,7 +140,6 @@ class _Later:
         ]
         size = payloads.size_of(json.dumps(everything, ensure_ascii=False, separators=(",", ":")))
         if (then or on_failure) and size > (limit := get_settings().max_payload_bytes):
-            advice = "; let a member add a large stage with enqueue_many(batch_id=)"
             raise payloads.too_large("then and on_failure have", limit, size, advice)
         given = Counter(UUID(run["run_id"]) for run in chain(*everything) if "run_id" in run)
         if len(given) < given.total():

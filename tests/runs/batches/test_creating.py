@@ -93,6 +93,15 @@ def test_the_later_runs_fit_the_payload_limit_together(settings):
         runs.enqueue_batch([large], then=[large], on_failure=large, tenant_id="acme")
 
 
+def test_the_later_stages_have_at_most_5000_runs():
+    half = [named("a")] * 2500
+    runs.enqueue_batch([named("b")], then=[half, half], tenant_id="acme")
+
+    with pytest.raises(InvalidPayload, match="more than 5,000 runs; let a member add"):
+        runs.enqueue_batch([named("c")], then=[half, [*half, named("d")]], tenant_id="acme")
+    assert names() == ["b"]
+
+
 def test_an_id_of_another_batch_or_of_a_run_is_refused():
     chosen = uuid4()
     assert batch_of("a", batch_id=str(chosen)) == chosen

@@ -28,6 +28,8 @@ from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, cast
 from django.apps import apps
 from django.conf import settings as django_settings
 from django.core import checks
+from django.db import InternalError
+from django.db.transaction import TransactionManagementError
 from django.utils.functional import classproperty
 from django.utils.module_loading import import_string
 
@@ -189,7 +191,8 @@ class TenantFairBackend(BaseTaskBackend):
             raise InvalidTask(str(error)) from error
         change(result, id=str(run_id), enqueued_at=enqueued_at)
         if not is_new:
-            with suppress(RunNotFound):  # the run may have finished and been pruned meanwhile
+            # The run may have been pruned meanwhile, or sent at once from a broken transaction.
+            with suppress(RunNotFound, TransactionManagementError, InternalError):
                 view = runs.get(run_id, using=self._checked.database)
                 return cast("TaskResult[P, R]", from_view(task, view))
             return result

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
 
+from django.db import transaction
+
 from tenantfair.db import Database
 from tenantfair.db.other_connections import on_other_connections
 
@@ -27,7 +29,18 @@ def write(database: Database, insert: Callable[[], T]) -> T:
         with own_transaction(database):
             return insert()
 
-    return on_other_connections(commit) if would_join([database]) else insert()
+    return apart([database.alias], commit) if would_join([database]) else insert()
+
+
+def apart(aliases: Iterable[str], commit: Callable[[], T]) -> T:
+    """Return `commit()` from other connections, on which an atomic block commits even without AUTOCOMMIT."""
+
+    def call() -> T:
+        for alias in aliases:
+            transaction.set_autocommit(True, using=alias)
+        return commit()
+
+    return on_other_connections(call)
 
 
 @contextmanager

@@ -21,7 +21,6 @@ from tenantfair.compat import Task
 from tenantfair.conf import get_settings
 from tenantfair.core.task_options import Seconds, UniqueKey
 from tenantfair.db import Database, wakeups
-from tenantfair.db.other_connections import on_other_connections
 from tenantfair.db.transactions import Transactions
 from tenantfair.exceptions import InvalidRun, PartlyEnqueued, RunExists
 from tenantfair.models import Run
@@ -182,7 +181,7 @@ def enqueue_many(
         by_alias.setdefault(preparation.database(new, columns, using).alias, []).append(columns)
     given_ids = {columns.run_id for new, columns in prepared if new.run_id is not None}
     if preparation.is_sent_at_once() and at_once.would_join(map(Database, by_alias)):
-        return on_other_connections(partial(_write_all, by_alias, ids, given_ids, at_once.own_transaction))
+        return at_once.apart(by_alias, partial(_write_all, by_alias, ids, given_ids, at_once.own_transaction))
     return _write_all(by_alias, ids, given_ids, nullcontext)
 
 

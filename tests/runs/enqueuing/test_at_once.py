@@ -1,7 +1,7 @@
 """A run of a task with `send_at_once` outlasts the caller's rollback."""
 
 import pytest
-from django.db import IntegrityError, OperationalError, connection, transaction
+from django.db import DatabaseError, IntegrityError, OperationalError, connection, transaction
 
 from tenantfair import runs, task
 from tenantfair.exceptions import InvalidRun
@@ -40,6 +40,32 @@ def test_it_outlasts_a_rollback_that_discards_other_runs(way):
         transaction.set_rollback(True)
 
     assert [(each.lease.task_path, each.lease.tenant_id) for each in drain()] == [(alert.module_path, "acme")]
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_it_is_committed_on_an_alias_without_autocommit(way, monkeypatch):
+    with transaction.atomic(), monkeypatch.context() as patch:
+        patch.setitem(connection.settings_dict, "AUTOCOMMIT", False)
+        WAYS[way]()
+        transaction.set_rollback(True)
+
+    assert len(enqueued(alert)) == 1
+
+
+@pytest.mark.parametrize(
+    "fail",
+    [
+        lambda: Run.objects.create(task_path="x", tenant_id=""),
+        lambda: connection.cursor().execute("SELECT 1/0"),
+    ],
+    ids=["model", "cursor"],
+)
+def test_a_duplicate_can_be_sent_from_a_broken_transaction(fail):
+    first = WAYS["key"]()
+    with transaction.atomic():
+        with pytest.raises(DatabaseError):
+            fail()
+        assert WAYS["key"]().id == first.id
 
 
 def test_it_can_be_sent_from_a_broken_transaction():

@@ -114,7 +114,7 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
         advice={
             "tenant": _("Raise the tenant's cap, or wait for its runs to end."),
             "parent": _("Raise the cap of the group's parent, or wait for the group's runs to end."),
-            "queue": _("Raise the queue's cap, or wait for the tenant's runs in it to end."),
+            "queue": _("Raise the tenant's cap in the queue, or wait for its runs there to end."),
             "queue_limit": _("Raise the queue's limit, or wait."),
         },
     ),

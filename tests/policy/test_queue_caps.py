@@ -70,6 +70,8 @@ def test_a_lower_cap_makes_debt():
     assert (found.queue_debt, found.held_by) == ({"exports": 1}, "at_cap")
     why = runs.explain(waiting_export("acme"))
     assert (why.reason, why.limited_by, why.running, why.cap) == ("at_cap", "queue", 2, 1)
+    # A higher default would not help this tenant.
+    assert "Raise the tenant's cap in the queue" in str(why)
     assert started() == {}
 
 

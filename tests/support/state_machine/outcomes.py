@@ -41,5 +41,5 @@ def backoff(kind: str, lease: Any) -> tuple[float, float]:
     """Between what delays a random wake-up lies, in seconds."""
     if kind == "backoff":
         return 0, min(3600, 5 * 2**lease.failures)
-    longest = min(3600, 30 * 2**lease.abandons)
+    longest = min(3600, 1.15**lease.abandons)
     return longest / 2, longest

@@ -61,10 +61,11 @@ def note_task_end() -> None:
 
 def size_above(limit: int) -> int | None:
     """Return the resident set size if it exceeds `limit` even without the memory that can be returned."""
-    if resident_bytes() <= limit:
-        return None
-    _trim()
-    return size if (size := resident_bytes()) > limit else None
+    with suppress(OSError):  # tasks have used up the file descriptors
+        if resident_bytes() > limit:
+            _trim()
+            return size if (size := resident_bytes()) > limit else None
+    return None
 
 
 def _watch(stopped: threading.Event) -> None:
@@ -74,15 +75,16 @@ def _watch(stopped: threading.Event) -> None:
     while not stopped.wait(_SHORTEST_PAUSE):
         _task_ended.wait(_LONGEST_PAUSE)
         _task_ended.clear()
-        size = resident_bytes()
-        smallest, lowest = min(smallest, size), min(lowest, size)
-        # A task that was running at the last trim frees its memory without any further growth.
-        may_have_freed = size > smallest + _GROWTH_BYTES and time.monotonic() >= repeat_at
-        if size > lowest + _GROWTH_BYTES or may_have_freed:
-            began = time.thread_time()
-            _trim()
-            repeat_at = time.monotonic() + (time.thread_time() - began) / _SHARE_OF_TIME
-            lowest = resident_bytes()
+        with suppress(OSError):  # tasks have used up the file descriptors
+            size = resident_bytes()
+            smallest, lowest = min(smallest, size), min(lowest, size)
+            # A task that was running at the last trim frees its memory without any further growth.
+            may_have_freed = size > smallest + _GROWTH_BYTES and time.monotonic() >= repeat_at
+            if size > lowest + _GROWTH_BYTES or may_have_freed:
+                began = time.thread_time()
+                _trim()
+                repeat_at = time.monotonic() + (time.thread_time() - began) / _SHARE_OF_TIME
+                lowest = resident_bytes()
 
 
 def _trim() -> None:

@@ -1,7 +1,9 @@
 """Who returns freed memory, and where nothing does. `tests/long/processes/test_memory.py` has real sizes."""
 
+import errno
 import os
 import threading
+from itertools import chain, repeat
 from unittest.mock import Mock, call
 
 import pytest
@@ -73,6 +75,23 @@ def test_a_process_that_does_not_grow_is_never_trimmed(glibc, monkeypatch):
             assert looks.acquire(timeout=LONGEST_WAIT_SECONDS)
 
     glibc.malloc_trim.assert_not_called()
+
+
+def test_trimming_goes_on_after_tasks_have_used_up_the_descriptors(glibc, monkeypatch):
+    sizes = chain([MIB, OSError(errno.EMFILE, "too many")], repeat(500 * MIB))
+    monkeypatch.setattr(allocator, "resident_bytes", Mock(side_effect=sizes))
+    trimmed = threading.Event()
+    glibc.malloc_trim.side_effect = lambda pad: trimmed.set()
+
+    with allocator.returning_memory():
+        allocator.note_task_end()
+        assert trimmed.wait(LONGEST_WAIT_SECONDS)
+
+
+def test_a_limit_is_not_judged_while_tasks_have_used_up_the_descriptors(monkeypatch):
+    monkeypatch.setattr(allocator, "resident_bytes", Mock(side_effect=OSError(errno.EMFILE, "too many")))
+
+    assert allocator.size_above(1) is None
 
 
 @pytest.mark.parametrize("answer", [ValueError("unknown name"), OSError(22, "invalid"), [None]])

@@ -25,6 +25,8 @@ _LOADING_SECONDS: Final = 1.0
 # A killed process ends at once, unless it waits for a device or returns much memory.
 _DYING_SECONDS: Final = 1.0
 _DYING_STEP_SECONDS: Final = 0.002
+# psutil lets some errors of the system through, as when tasks have used up the file descriptors.
+_UNREADABLE: Final = (psutil.Error, OSError)
 
 
 def new_mark() -> str:
@@ -34,7 +36,7 @@ def new_mark() -> str:
 
 def read(pid: int) -> Process | None:
     """Return the process `pid`, or None if it has ended. It never equals a later one with the same id."""
-    with suppress(psutil.Error):
+    with suppress(*_UNREADABLE):
         if _status(pid) not in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD):
             return Process(pid)
     return None
@@ -42,7 +44,7 @@ def read(pid: int) -> Process | None:
 
 def cpu_time(pid: int) -> float | None:
     """Return the seconds of CPU time that a process has used, or None if it has ended."""
-    with suppress(psutil.Error):
+    with suppress(*_UNREADABLE):
         return sum(Process(pid).cpu_times()[:2])
     return None
 
@@ -62,11 +64,11 @@ class Table:
 
     def __init__(self, older: Collection[int], session: int | None) -> None:
         pids = (pid for pid, _, its in _memberships() if pid not in older and session in (None, its))
-        self._processes = sorted(filter(None, map(read, pids)), key=Process.create_time)
+        self._processes = list(filter(None, map(read, pids)))
         self._by_parent: defaultdict[int, list[Process]] = defaultdict(list)
         self._by_mark: defaultdict[str, list[Process]] = defaultdict(list)
         for process in self._processes:
-            with suppress(psutil.Error):  # it has ended, or belongs to another user
+            with suppress(*_UNREADABLE):  # it has ended, or belongs to another user
                 self._by_parent[process.ppid()].append(process)
                 self._by_mark[_mark(process)].append(process)
 
@@ -76,8 +78,9 @@ class Table:
 
     def family(self, root: Process | None, mark: str) -> list[Process]:
         """Return `root`, the processes that carry `mark`, and all their descendants, parents first."""
-        found = [process for process in self._processes if process == root]
-        found += self._by_mark[mark]
+        found = [process for process in self._processes if process == root] + self._by_mark[mark]
+        children = {child for process in found for child in self._by_parent[process.pid]}
+        found = [process for process in found if process not in children]
         family: dict[int, Process] = {}
         for process in found:
             if process.pid not in family:
@@ -148,5 +151,5 @@ def _mark(process: Process) -> str:
 def _status(pid: int) -> str:
     try:
         return Process(pid).status()
-    except psutil.Error:
+    except _UNREADABLE:
         return psutil.STATUS_DEAD

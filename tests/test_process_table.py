@@ -1,5 +1,6 @@
 """A process is recognised by its mark, however long its program takes to load."""
 
+import errno
 import os
 import subprocess
 from functools import partial
@@ -72,3 +73,27 @@ def test_a_group_has_ended_when_its_killing_returns_and_others_are_spared():
 
         assert (process_table.read(killed.pid), process_table.read(spared.pid).pid) == (None, spared.pid)
     assert (killed.returncode, spared.returncode) == (-9, 0)
+
+
+def test_a_process_is_found_where_proc_shows_nothing_but_processes(child, monkeypatch, tmp_path):
+    """As under systemd's `ProcSubset=pid`."""
+    (tmp_path / str(child.pid)).symlink_to(f"/proc/{child.pid}")
+    monkeypatch.setattr(psutil, "PROCFS_PATH", str(tmp_path), raising=False)
+
+    assert marked() == [child.pid]
+
+
+def test_a_parent_comes_before_its_child_whatever_their_ids(monkeypatch):
+    script = ["sh", "-c", "exec 3<&0; cat <&3 & echo $!; wait"]
+    environment = {**os.environ, process_table.MARK: "ours"}
+    with subprocess.Popen(script, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as shell:
+        cat = int(shell.stdout.readline())
+        monkeypatch.setattr(psutil, "pids", lambda: [cat, shell.pid])
+
+        assert marked() == [shell.pid, cat]
+
+
+def test_reading_a_process_raises_nothing_when_no_descriptor_is_left(child, monkeypatch):
+    monkeypatch.setattr(psutil.Process, "status", Mock(side_effect=OSError(errno.EMFILE, "too many")))
+
+    assert (process_table.read(child.pid), process_table.wants_cpu(child.pid)) == (None, False)

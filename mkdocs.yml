@@ -39,6 +39,9 @@ plugins:
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences
+  - pymdownx.tasklist:
+      custom_checkbox: true
+      clickable_checkbox: true
   - toc:
       permalink: true
       # The same anchors as where the repository is browsed.

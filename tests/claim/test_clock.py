@@ -134,7 +134,7 @@ def test_a_run_that_is_given_back_during_the_wait_has_the_new_mark_of_its_tenant
 
 
 def test_a_run_that_was_enqueued_during_the_wait_needs_no_query_for_its_payloads(behind_a_lock, monkeypatch):
-    monkeypatch.setattr("tenantfair.claim.claiming._completed", lambda _, batch: batch)
+    monkeypatch.setattr("tenantfair.claim.claiming._completed", lambda database, batch, most_bytes: batch)
 
     (lease,) = behind_a_lock(lambda: runs.enqueue(echo, args=["new"], tenant_id="a")).leases
 

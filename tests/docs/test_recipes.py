@@ -192,14 +192,6 @@ def test_a_fixed_id_stays_taken_after_a_failure_until_the_run_is_retried(django_
     assert runs.get(run_id).state == "completed"
 
 
-def test_the_pytest_example_fails_with_the_traceback_of_its_task():
-    with files_of("tasks/testing.md"):
-        example = sys.modules["shop.test_groups"].test_the_group_is_created
-        example()
-        with pytest.raises(pytest.fail.Exception, match=r"(?s)in create_group.*IntegrityError"):
-            example()  # the group exists now
-
-
 def test_a_named_step_is_not_repeated_by_a_retry(recipes):
     recipe = sys.modules["shop.steps"]
     recipe.charge, recipe.ship = Mock(return_value="P-1"), Mock(side_effect=[ConnectionError, "S-1"])

@@ -239,7 +239,7 @@ class TestWorker:
             for n in range(10)
         )
 
-        with running(worker := Worker(concurrency=2, listen=False, interval=NEVER)):
+        with running(worker := Worker(concurrency=2, reserve=0, listen=False, interval=NEVER)):
             until(lambda: len(self.started(gate)) == 2, "two tasks start")
             waiting = len(worker._runtimes[0].context.ahead)
             self.open_all(gate)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.reader import Reader
-from tests.support.docs_pages import DOCS, ROOT, TUTORIAL, blocks
+from tests.support.docs_pages import DOCS, MANUAL_PAGES, ROOT, TUTORIAL, blocks
 
 pytestmark = [
     pytest.mark.slow,
@@ -65,7 +65,7 @@ def files(tmp_path):
 def manual(folder):
     """Write the Python of each page as a package of its own, and return the files."""
     # Celery has no annotations, and the other page has only settings.
-    for page in sorted({*DOCS.rglob("*.md")} - {TUTORIAL, DOCS / "celery.md", DOCS / "another-queue.md"}):
+    for page in sorted({*MANUAL_PAGES} - {TUTORIAL, DOCS / "celery.md", DOCS / "another-queue.md"}):
         name = re.sub(r"\W", "_", str(page.relative_to(ROOT).with_suffix("")))
         for block in blocks(page):
             path = block.file[0] if block.file else "shop/page.py"

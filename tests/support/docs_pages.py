@@ -15,6 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
 INTERNALS = ROOT / "internals"
 TUTORIAL = DOCS / "tutorial.md"
+MANUAL_PAGES = sorted(DOCS.rglob("*.md"))
 
 _BLOCK = re.compile(
     r"(?:^<!-- (?P<note>.*?) -->\n)?^```(?P<language>\w+)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL
@@ -60,7 +61,7 @@ def pages() -> list[Path]:
     return [
         ROOT / "README.md",
         ROOT / "SECURITY.md",
-        *sorted([*DOCS.rglob("*.md"), *INTERNALS.rglob("*.md")]),
+        *sorted([*MANUAL_PAGES, *INTERNALS.rglob("*.md")]),
     ]
 
 

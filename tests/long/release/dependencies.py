@@ -18,7 +18,12 @@ LISTS = {"tests/costly.txt", "tests/deferred.txt", "tests/variants.txt"}
 # These name folders and pages on behalf of others, so only their imports count.
 _GO_BETWEENS = ("tests/conftest.py", "tests/support/docs_pages.py", "tests/long/release/dependencies.py")
 # Whoever imports one of these from docs_pages.py may read any page whose path begins so.
-_IMPORTED_PAGES = {"pages": "", "INTERNALS": "internals/", "TUTORIAL": "docs/tutorial.md"}
+_IMPORTED_PAGES = {
+    "pages": "",
+    "MANUAL_PAGES": "docs/",
+    "INTERNALS": "internals/",
+    "TUTORIAL": "docs/tutorial.md",
+}
 _MODULE = r"(?:tests|example_project)(?:\.\w+)"
 _LOADS_NEIGHBOURS = re.compile(r"iter_modules|__package__|\.__name__}\.")
 

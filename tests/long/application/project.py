@@ -28,6 +28,8 @@ OWN_CODE = {
 def write(folder):
     reader = Reader(folder, "shop", os.environ)
     reader.run("django-admin startproject shop .", "the quick start")
+    with (folder / "shop/settings.py").open("a") as file:
+        file.write("TENANTFAIR = {}\n")
     chosen = [
         block for page, title in SECTIONS for block in blocks(page) if block.text in section(page, title)
     ]

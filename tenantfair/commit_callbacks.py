@@ -18,7 +18,7 @@ Scope: TypeAlias = Callable[[], AbstractContextManager[object]]
 
 
 class Unbound(partial[object]):
-    """A commit callback that runs with the tenant of whoever commits, and not with that of its block."""
+    """A commit callback that runs with the tenant that is current at the commit, and not with its block's."""
 
 
 def _in_transaction() -> list[Any]:

@@ -36,3 +36,7 @@ def test_every_step_of_random_histories_is_that_of_the_model(model_domain: Claim
 def test_histories_with_limited_queues_are_those_of_the_model(model_domain: ClaimDomain) -> None:
     met = [check_history(model_domain, seed, steps=30, limits=True) for seed in range(SEED, SEED + 7)]
     assert sum(met, Counter()).keys() >= {"filled", "exhausted", "limited"}
+
+
+def test_a_later_alarm_of_a_tenant_with_a_new_parent_parks_that_parent(model_domain: ClaimDomain) -> None:
+    assert check_history(model_domain, 4129, steps=13, limits=True)["claims"] == 5

@@ -147,6 +147,8 @@ class Domain:
     cursors: dict[frozenset[str] | None, Cursor] = field(default_factory=dict)
     queue_limits: Mapping[str, QueueLimit] = field(default_factory=dict)
     queue_buckets: dict[str, Any] = field(default_factory=dict)
+    # The stored alarms, due or not. One that names a tenant with a new parent parks that parent too.
+    alarms: list[Nudge] = field(default_factory=list)
     # Sets of queues. The one served longest ago is first.
     queue_order: list[frozenset[str] | None] = field(default_factory=list)
 
@@ -603,7 +605,9 @@ class Call(Moment):
         Return whether one of those tenants takes its turn at another position.
         """
         self.has_parked |= bool(positions)
-        named = {each.scope for each in (*self.nudges, *alarms) if each.position in positions}
+        stored = self.domain.alarms
+        named = {each.scope for each in (*self.nudges, *alarms, *stored) if each.position in positions}
+        stored[:] = [each for each in stored if each.position not in positions]
         turns = {self.domain.turn_of(scope) for scope in named | {self.scope_at[at] for at in positions}}
         self.nudges = [nudge for nudge in self.nudges if nudge.position not in positions]
         self.nudges += self.nudges_for({member for turn in turns for member in self.domain.members(turn)})

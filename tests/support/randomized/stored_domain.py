@@ -29,6 +29,7 @@ _ROWS = """
 """
 _CURSORS = "SELECT queues, ring_position, laps, lap_end, turn_used FROM tenantfair_cursor"
 _NUDGES = "SELECT ring_position, scope_key, queue_name FROM tenantfair_nudge"
+_ALARMS = "SELECT ring_position, scope_key FROM tenantfair_alarm"
 # Among alarms of one time, an index returns the rows in their physical order.
 _DUE_ALARMS = """
     (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE due_at <= %s AND recheck_since IS NULL
@@ -69,6 +70,7 @@ def read_domain(
         cursors=cursors,
         queue_limits={name: _queue_limit(**limit) for name, limit in policy.queue_limits.items()},
         queue_buckets={name: datetime.fromisoformat(at) for name, at in policy.queue_buckets.items()},
+        alarms=[model.Nudge(*row) for row in _tuples(session, _ALARMS)],
         queue_order=[own and frozenset(own) for _, own in map(json.loads, policy.queue_order)],
     )
 

@@ -183,3 +183,24 @@ def test_a_waiting_task_does_not_get_the_database_that_another_has_chosen(role, 
     allow(role, -1)
 
     assert "another task has changed the settings" in error_of(attempts.outcome())
+
+
+def test_an_alias_that_the_task_adds_is_waited_for_too(role, attempts, monkeypatch):
+    def add_and_ask():
+        monkeypatch.setitem(connections.settings, SECOND, dict(connections.settings[ALIAS]))
+        return sql("SELECT 7", SECOND)
+
+    until_waiting(attempts.start(add_and_ask))
+    allow(role, -1)
+
+    assert attempts.result() == [7]
+
+
+def test_a_connection_that_the_task_makes_itself_gets_the_refusal_at_once(attempts):
+    attempts.start(lambda: connections.create_connection(ALIAS).connect())
+
+    assert "too many connections for role" in error_of(attempts.outcome())
+
+
+def test_a_task_without_a_query_gets_no_connection_object(attempts):
+    assert attempts.run(lambda: len(connections.all(initialized_only=True))) == 0

@@ -122,12 +122,18 @@ def _start_process(start: Callable[..., None], handle: BaseProcess) -> None:
         start(handle)
 
 
+def _create_connection(create: Callable[..., Any], handler: object, alias: str) -> Any:
+    connection = schemas.create_connection(create, handler, alias)
+    running.on_create(connection)
+    return connection
+
+
 _WRAPPERS: Final[list[tuple[object, str, Callable[..., Any]]]] = [
     (threading.Thread, "start", _start_thread),
     (ThreadPoolExecutor, "submit", _submit),
     (subprocess.Popen, "__init__", _popen),
     (BaseProcess, "start", _start_process),
-    (ConnectionHandler, "create_connection", schemas.create_connection),
+    (ConnectionHandler, "create_connection", _create_connection),
 ]
 _RECEIVERS: Final = (running.on_connect, threads.on_connect)
 

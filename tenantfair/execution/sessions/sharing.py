@@ -9,7 +9,11 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
+from django.db import connections
+
+from tenantfair.db.wrapper import Wrapper
 from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.execution.sessions.turns import Turn
 
@@ -23,11 +27,11 @@ class SharingSessions(TaskSessions):
     is_ending = False
     _recalled_by: object = None
 
-    def open(self) -> None:
-        """Also watch whether later queries may rely on the sessions."""
-        super().open()
-        for wrapper in self._wrappers:
-            wrapper.watch()
+    def prepare(self, connection: Any) -> None:
+        """Also watch whether later queries may rely on its session."""
+        super().prepare(connection)
+        if connection.vendor == "postgresql":
+            Wrapper.of(connection).watch()
 
     def _new_turn(self) -> Turn:
         return Turn(self._lease, self._control, self._recall, self.is_ending or self._control.is_asked)
@@ -40,8 +44,10 @@ class SharingSessions(TaskSessions):
 
     def _give_back(self) -> None:
         self._recalled_by = None
-        if threading.get_ident() == self._thread and not any(each.is_needed for each in self._wrappers):
-            for wrapper in self._wrappers:
+        listed = connections.all(initialized_only=True)
+        wrappers = [each for each in self._wrappers if each.connection in listed]
+        if threading.get_ident() == self._thread and not any(each.is_needed for each in wrappers):
+            for wrapper in wrappers:
                 self._take_back(wrapper.connection)
             self.opened = [each for each in self.opened if each.connection is not None]
             self._end_turn()

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import psycopg
+from django.db import connections
 
 from tenantfair.execution.sessions import reuse, waiting
 from tenantfair.execution.sessions.reuse import Origin, Target
@@ -25,8 +26,6 @@ IDLE_SECONDS: Final = 3.0
 _CHECK_SECONDS: Final = 0.5
 # For how long a server that had room is taken to have it.
 _ROOM_SECONDS: Final = 5.0
-# Each costs every task a connection object.
-_MOST_ALIASES: Final = 8
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -51,17 +50,10 @@ class IdleSessions:
         self._targets: dict[str, Target] | None = {} if keeps_unasked else None
         # Whoever removes an entry owns its session. Tasks take no lock for that: they may be interrupted.
         self._idle: dict[_Idle, bool] = {}
-        self._lasting_aliases: set[str] = set()
-        self._recent_aliases: tuple[str, ...] = ()
         self._discarded_at = 0.0
         self._has_room_until: dict[str, float] = {}
         self._lock = threading.Lock()
         self._is_watched = False
-
-    @property
-    def aliases(self) -> set[str]:
-        """The aliases for which a task may find a session here."""
-        return self._lasting_aliases.union(self._recent_aliases)
 
     def offer(self, connection: Any, is_stopped: Callable[[], bool]) -> None:
         """Take the session from `connection` if it may serve the next task."""
@@ -104,10 +96,6 @@ class IdleSessions:
             if connection is not None:
                 connection.connection = None
             self._idle[_Idle(session, origin)] = True
-            if origin.is_lasting:
-                self._lasting_aliases.add(origin.alias)
-            elif origin.alias not in self._recent_aliases:
-                self._recent_aliases = (origin.alias, *self._recent_aliases)[:_MOST_ALIASES]
             return True
 
     def take(self, connection: Any) -> psycopg.Connection[Any] | None:
@@ -138,10 +126,9 @@ class IdleSessions:
                 idle.session.close()
                 return
 
-    def forget(self, alias: str) -> None:
-        """Close the sessions of an alias that no longer exists."""
-        self._lasting_aliases.discard(alias)
-        self._close(lambda idle: idle.origin.alias == alias)
+    def close_removed(self) -> None:
+        """Close the sessions of aliases that no longer exist."""
+        self._close(lambda idle: idle.origin.alias not in connections.settings)
 
     def discard(self) -> None:
         """Close the idle sessions now, and those in use when they are offered."""
@@ -195,5 +182,5 @@ class IdleSessions:
                 self._close(_Idle.has_expired)
                 self._free_places()
                 if not self._idle:
-                    self._recent_aliases, self._is_watched = (), False
+                    self._is_watched = False
                     return

@@ -9,17 +9,13 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import islice
 from typing import Any, Final
 
 import psycopg
-from django.core.exceptions import ImproperlyConfigured
 from django.db import Error, connections
-from django.utils.connection import ConnectionDoesNotExist
 
 from tenantfair.claim.records import Lease
 from tenantfair.db.deadlines import shut_down
-from tenantfair.db.other_connections import pooled_aliases
 from tenantfair.db.queries import cancel_queries, is_busy
 from tenantfair.db.transactions import in_transaction
 from tenantfair.db.wrapper import Wrapper
@@ -34,8 +30,6 @@ from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")
 
-# How many aliases are prepared before any task has used them. Each costs every task a connection object.
-_MOST_ALIASES: Final = 32
 # The patience of a task that holds a session on the same server. Such tasks may be waiting for each other.
 _HOLDER_SECONDS: Final = 60.0
 
@@ -47,6 +41,7 @@ class TaskSessions:
         self, store: IdleSessions, lease: Lease, control: CallControl, turns: Turns | None = None
     ) -> None:
         self.store, self._lease, self._control, self._turns = store, lease, control, turns
+        self.is_open = False
         # Set once the task is about to be called. Its import takes no turn.
         self.takes_turns = False
         # The connections that the task has opened. It may remove their aliases from the settings.
@@ -55,26 +50,22 @@ class TaskSessions:
         self._wrappers: list[Wrapper] = []
 
     def open(self) -> None:
-        """Prepare this thread's connections to take a turn and an idle session, or to wait for a new one."""
+        """Prepare this thread's connections, and from now on those that Django creates for it."""
         running.by_thread[self._thread] = self
-        listed = list(islice(connections, None if self._turns else _MOST_ALIASES))
-        own = filter(None, [self._lease.database])
-        for alias in self.store.aliases.union(listed, own, pooled_aliases()):
-            try:
-                settings, connection = connections.settings[alias], connections[alias]
-            except (
-                KeyError,
-                ConnectionDoesNotExist,
-                ImproperlyConfigured,
-            ):  # it is gone, or lacks its driver
-                self.store.forget(alias)
-                continue
-            if connection.vendor == "postgresql":
-                self._wrappers.append(wrapper := Wrapper.of(connection))
-                wrapper.open_session = partial(self._open_session, connection, settings)
+        self.is_open = True
+        self.store.close_removed()
+        for connection in connections.all(initialized_only=True):
+            self.prepare(connection)
+
+    def prepare(self, connection: Any) -> None:
+        """Make `connection` take a turn and an idle session, or wait for a new one."""
+        if connection.vendor == "postgresql":
+            self._wrappers.append(wrapper := Wrapper.of(connection))
+            wrapper.open_session = partial(self._open_session, connection, connection.settings_dict)
 
     def close(self) -> None:
         """Discard this thread's connections, keep the sessions that may serve again, and end its turn."""
+        self.is_open = False
         try:
             while self._wrappers:  # the task may keep a connection object
                 self._wrappers.pop().open_session = None
@@ -110,6 +101,8 @@ class TaskSessions:
     def _open_session(
         self, connection: Any, settings: dict[str, Any], connect: Callable[..., Any], params: dict[str, Any]
     ) -> Any:
+        if connection not in connections.all(initialized_only=True):  # the task manages it, in any thread
+            return connect(params)
         if self.takes_turns:
             self._take_turn(connection.alias)
         if reuse.is_pooled(connection):
@@ -196,6 +189,12 @@ class Running:
         """Note that this thread is about to call its task."""
         if (own := self.by_thread.get(threading.get_ident())) is not None:
             own.takes_turns = True
+
+    def on_create(self, connection: Any) -> None:
+        """Prepare a connection object that Django has just created."""
+        # An event loop has connection objects of its own, and must never wait for a turn.
+        if (own := self.by_thread.get(threading.get_ident())) and own.is_open and not has_running_loop():
+            own.prepare(connection)
 
     def on_connect(self, connection: Any, **_: Any) -> None:
         """Note a new connection. It receives `connection_created` during `leftovers.watching()`."""

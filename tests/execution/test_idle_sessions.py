@@ -197,3 +197,12 @@ def test_lasting_sessions_are_one_for_each_alias_and_outlast_the_idle_time(slot,
     session_of_a_task(slot, aliases[3])
 
     assert [each for each in sessions if each.closed] == [sessions[3]]
+
+
+def test_the_lasting_session_of_a_removed_alias_is_closed_before_the_next_task(slot, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setitem(connections.settings, "tenant", connections.settings[ALIAS] | {"CONN_MAX_AGE": None})
+        kept = session_of_a_task(slot, "tenant")
+        assert not kept.closed
+
+    assert slot.run(lambda: kept.closed)

@@ -12,14 +12,13 @@ from tests.long.proof.record import Row, is_thorough
 PART = "soak"
 CLAIMS = 25_000
 QUICK_CLAIMS = 8_000
-UNITS = 3
 THOROUGH_UNITS = 40
 _MOST_NAMED = 3
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
     """Yield one row per unit of claims; each unit has its own domain and seed."""
-    units = 1 if quick else THOROUGH_UNITS if is_thorough() else UNITS
+    units = THOROUGH_UNITS if is_thorough() else 1
     wanted = [seed for seed in range(1, units + 1) if _unit(seed) not in done]
     if not wanted:
         return

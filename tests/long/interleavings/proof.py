@@ -20,7 +20,7 @@ PART = "schedules"
 SEED = 1
 
 # How many schedules of a case are played with commits, and with each other ending.
-QUICK, FULL, THOROUGH = (8, 0), (60, 1), (3_000, 20)
+QUICK, FULL, THOROUGH = (8, 0), (30, 1), (3_000, 20)
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:

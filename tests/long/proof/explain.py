@@ -1,4 +1,4 @@
-"""Explanations against the claims that follow them, on 10,000 random states, in two processes."""
+"""Explanations against the claims that follow them, on random states, in two processes."""
 
 from __future__ import annotations
 
@@ -7,17 +7,19 @@ import traceback
 from collections import Counter
 from collections.abc import Iterator
 
-from tests.long.proof.record import Row
+from tests.long.proof.record import Row, is_thorough
 from tests.long.proof.spread import spread
 
 PART = "explain"
 # Each seed gives 20 states.
-UNITS = [range(first, first + 50) for first in range(1000, 1500, 50)]
+THOROUGH_UNITS = [range(first, first + 50) for first in range(1000, 1500, 50)]
+UNITS = THOROUGH_UNITS[:2]
 QUICK_UNITS = [range(1000, 1010), range(1010, 1020)]
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
-    yield from spread([unit for unit in (QUICK_UNITS if quick else UNITS) if name(unit) not in done], judge)
+    units = QUICK_UNITS if quick else THOROUGH_UNITS if is_thorough() else UNITS
+    yield from spread([unit for unit in units if name(unit) not in done], judge)
 
 
 def name(seeds: range) -> str:

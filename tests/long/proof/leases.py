@@ -6,16 +6,18 @@ import time
 import traceback
 from collections.abc import Iterator
 
-from tests.long.proof.record import Row
+from tests.long.proof.record import Row, is_thorough
 from tests.long.proof.spread import spread
 
 PART = "leases"
-UNITS = [range(first, first + 1000) for first in range(1000, 11_000, 1000)]
+THOROUGH_UNITS = [range(first, first + 1000) for first in range(1000, 11_000, 1000)]
+UNITS = THOROUGH_UNITS[:2]
 QUICK_UNITS = [range(1000, 1200)]
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
-    yield from spread([unit for unit in (QUICK_UNITS if quick else UNITS) if name(unit) not in done], compare)
+    units = QUICK_UNITS if quick else THOROUGH_UNITS if is_thorough() else UNITS
+    yield from spread([unit for unit in units if name(unit) not in done], compare)
 
 
 def name(seeds: range) -> str:

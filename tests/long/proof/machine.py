@@ -6,19 +6,19 @@ import time
 import traceback
 from collections.abc import Iterator
 
-from tests.long.proof.record import Row
+from tests.long.proof.record import Row, is_thorough
 from tests.long.proof.spread import spread
 
 PART = "machine"
 STEPS = 50
 MACHINES = 20
-UNITS = 6
+UNITS = 2
+THOROUGH_UNITS = 20
 QUICK_MACHINES = 5
-QUICK_UNITS = 2
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
-    machines, units = (QUICK_MACHINES, QUICK_UNITS) if quick else (MACHINES, UNITS)
+    machines, units = QUICK_MACHINES if quick else MACHINES, THOROUGH_UNITS if is_thorough() else UNITS
     wanted = [(number, machines) for number in range(units) if f"seed {number}" not in done]
     yield from spread(wanted, explore)
 

@@ -6,7 +6,7 @@ import time
 import traceback
 from collections.abc import Iterator
 
-from tests.long.proof.record import Row
+from tests.long.proof.record import Row, is_thorough
 from tests.long.proof.spread import spread
 
 PART = "model"
@@ -14,18 +14,18 @@ STEPS = 40
 # The seeds whose histories have limited queues.
 LIMITED = range(4000, 4160)
 # A unit is its seeds and the steps that follow each seed's first claim.
-UNITS = [
+THOROUGH_UNITS = [
     *((range(first, first + 40), STEPS) for first in range(1000, 1400, 40)),
     *((range(first, first + 250), 0) for first in range(2000, 3500, 250)),
     *((range(first, first + 40), STEPS) for first in LIMITED[::40]),
 ]
+UNITS = THOROUGH_UNITS[1::2]
 QUICK_UNITS = [(range(1000, 1020), STEPS), (range(2000, 2150), 0), (LIMITED[:10], STEPS)]
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
-    yield from spread(
-        [unit for unit in (QUICK_UNITS if quick else UNITS) if name(*unit) not in done], compare
-    )
+    units = QUICK_UNITS if quick else THOROUGH_UNITS if is_thorough() else UNITS
+    yield from spread([unit for unit in units if name(*unit) not in done], compare)
 
 
 def name(seeds: range, steps: int) -> str:

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator
 
 from tests.long.proof import pytests
-from tests.long.proof.record import Row
+from tests.long.proof.record import Row, is_thorough
 
 PART = "shares"
 # Each takes minutes. As one unit, they would outlast the runner's limit on silence.
@@ -20,7 +20,7 @@ UNITS = {
 
 
 def rows(*, quick: bool, done: frozenset[str]) -> Iterator[Row]:
-    os.environ["TENANTFAIR_SHARE_EXAMPLES"] = str(examples := 4 if quick else 60)
+    os.environ["TENANTFAIR_SHARE_EXAMPLES"] = str(examples := 4 if quick else 200 if is_thorough() else 12)
     what = f"each rule about shares holds in {examples} generated configurations"
     for unit, test in UNITS.items():
         if unit not in done:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from itertools import product
 from typing import Any, ClassVar, Final
 from urllib.parse import urlencode
 
@@ -17,7 +16,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from tenantfair.admin.base import names
+from tenantfair.admin.base import counts, names
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import shown_tenant
@@ -117,11 +116,13 @@ class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
         term = typed_tenant(search_term)
         if "\0" in term:
             return queryset.none(), False
+        if not term:
+            return queryset, False
         matches = Q(scope_key__in=[term, *names.search(term)]) | Q(actor__in=[term, f"shell:{term}"])
-        for side, key in product(("before", "after"), _NAMING):
-            # PostgreSQL's operator also finds a string, and the strings of a list.
-            matches |= Q(Func(KeyTransform(key, side), Value(task_paths(term)), **_HAS_ANY))
-        return (queryset.filter(matches) if term else queryset), False
+        matches |= _naming("before", term) | _naming("after", term)
+        # No index serves this search. With the ids, the list's count and its page need no scan each.
+        ids = list(queryset.filter(matches).values_list("pk", flat=True)[: counts.DEPTH + 1])
+        return queryset.filter(pk__in=ids), False
 
     @admin.display(description=gettext_lazy("time"))
     def time(self, entry: AuditEntry) -> str:
@@ -164,6 +165,14 @@ def tenant_history(access: Access, scope_key: str) -> dict[str, Any] | None:
         ],
         "url": page.url("changelist", query=urlencode({"scope_key": scope_key})),
     }
+
+
+def _naming(side: str, name: str) -> Q:
+    """Return the condition that `before` or `after` names this queue or task."""
+    # PostgreSQL's operator also finds a string, and the strings of a list.
+    tests = (Func(KeyTransform(key, side), Value(task_paths(name)), **_HAS_ANY) for key in _NAMING)
+    # Few entries have any of the keys, and one test for that costs less than one for each.
+    return Q(**{f"{side}__has_any_keys": _NAMING}) & Q(*tests, _connector=Q.OR)
 
 
 def _without_hidden_parents(entries: QuerySet[AuditEntry], access: Access) -> QuerySet[AuditEntry]:

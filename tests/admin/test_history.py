@@ -4,8 +4,9 @@ import pytest
 from django.urls import reverse
 
 from tenantfair import audit, policy
+from tenantfair.admin.base import counts
 from tenantfair.models import AuditEntry
-from tests.support.admin_pages import act_on_tenants, page_of, partition_url, person
+from tests.support.admin_pages import act_on_tenants, ask, page_of, partition_url, person
 from tests.support.factories import policy_in_force
 
 pytestmark = pytest.mark.django_db
@@ -83,3 +84,22 @@ def test_the_search_finds_an_actor_a_queue_and_a_task(admin_client, term):
     (entry,) = admin_client.get("/admin/tenantfair/auditentry/", {"q": term}).context["cl"].result_list
 
     assert term in f"{entry.actor} {entry.after}"
+
+
+def test_a_search_goes_through_the_history_once(admin_client):
+    response, statements = ask(admin_client, history_url("?q=acme"))
+
+    assert "not set → 7" in page_of(response).text
+    assert sum("shell:acme" in statement for statement in statements) == 1
+
+
+def test_a_search_with_too_many_matches_lists_the_newest(admin_client, monkeypatch):
+    monkeypatch.setattr(counts, "DEPTH", 2)
+    with audit.acting_as("ada"):
+        for cap in range(1, 6):
+            policy.put_override("acme", cap)
+
+    changelist = admin_client.get(history_url("?q=ada")).context["cl"]
+
+    assert [entry.after["max_active"] for entry in changelist.result_list][:2] == [5, 4]
+    assert changelist.paginator.is_capped

@@ -15,8 +15,7 @@ from pkgutil import resolve_name
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from django.db import connections
-
+from tenantfair.db.own_connections import own_connections
 from tenantfair.db.tenant_schemas import has_schemas, is_tenant_app, tenant_connection
 
 MANAGER: Final = "django.contrib.contenttypes.models.ContentTypeManager"
@@ -53,7 +52,7 @@ def _get_cache(manager: object) -> Any:
     if type(cache := vars(manager)["_cache"]) is not dict:
         return cache
     # Not `connections[alias]`: a connection clears the cache while it is created.
-    own: Any = next(filter(has_schemas, connections.all(initialized_only=True)), None)
+    own: Any = next(filter(has_schemas, own_connections()), None)
     last, tenant = _last_used.get()
     connection, tenant = (own, own and own.tenant) if _can_query(own) else (last, tenant)
     if connection is None or connection.tenant is not tenant:

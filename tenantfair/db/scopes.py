@@ -17,6 +17,7 @@ from django.urls import get_script_prefix, get_urlconf, set_script_prefix, set_u
 from django.utils import timezone, translation
 
 from tenantfair.db import dedicated
+from tenantfair.db.own_connections import own_connections
 from tenantfair.db.tenant_schemas import schema_restored, with_current_schema
 
 
@@ -31,11 +32,7 @@ def restored() -> Iterator[None]:
 
 def call_in_thread(function: Callable[[], object]) -> None:
     """Call `function` with thread-locals and sessions of its own, but in the caller's open transactions."""
-    shared = [
-        each
-        for each in connections.all(initialized_only=True)
-        if each.connection is not None and not each.autocommit
-    ]
+    shared = [each for each in own_connections() if each.connection is not None and not each.autocommit]
     as_caller = _with_locale_and_urls(with_current_schema(function))
     with ExitStack() as stack, ThreadPoolExecutor(1) as thread:
         for connection in shared:

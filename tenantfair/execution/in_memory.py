@@ -12,7 +12,6 @@ from datetime import timedelta
 from typing import Any, Final
 from uuid import uuid4
 
-from django.db import connections
 from django.utils import timezone
 
 from tenantfair.claim.records import Lease
@@ -20,6 +19,7 @@ from tenantfair.compat import AnyTask, AnyTaskResult, TaskResultStatus
 from tenantfair.core import payloads
 from tenantfair.core.task_options import options_of
 from tenantfair.db import scopes
+from tenantfair.db.own_connections import own_connections
 from tenantfair.db.transactions import kept_usable
 from tenantfair.execution import ctrl_c
 from tenantfair.execution.context import Attempt, LeaseMonitor
@@ -155,7 +155,7 @@ def _execute(run: _Run, due: deque[_Run]) -> Outcome:
     steps = Steps(_Attempt(run), _WORKER_ID, SharedCaches())
     steps.context.run(_following.set, due)
     with scopes.restored(), callbacks_of_run(run.lease.tenant_id), ExitStack() as stack:
-        for connection in connections.all(initialized_only=True):
+        for connection in own_connections():
             if connection.in_atomic_block:
                 stack.enter_context(kept_usable(connection))
         return steps.take_all()

@@ -13,9 +13,9 @@ import weakref
 from contextlib import suppress
 
 from django.core.cache import BaseCache, caches
-from django.db import connections
 
 from tenantfair import frameworks
+from tenantfair.db.own_connections import own_connections
 from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.execution")
@@ -72,7 +72,7 @@ class ThreadLocalWatch:
         if not self._counts_exactly():
             self._sentinel = None
         # Django's own thread-local of connections does not count: the worker empties it after each task.
-        connections.all(initialized_only=True)
+        own_connections()
         for framework in frameworks.enabled().values():
             framework.enter_thread()
         self._clean = self._usage()

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 from django.db import connections
 
 from tenantfair.db.deadlines import Deadline
+from tenantfair.db.own_connections import own_connections
 from tenantfair.periodic.ticker import fulfil
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.connections.own import WorkerConnections
@@ -96,7 +97,7 @@ class Helpers:
                 fulfil(*call)
                 with self._changed:
                     lane.unfinished -= 1
-                for connection in connections.all(initialized_only=True):
+                for connection in own_connections():
                     if connection.errors_occurred:
                         with suppress(Exception):
                             connection.close()

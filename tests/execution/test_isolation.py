@@ -264,6 +264,60 @@ class TestPersistence:
 
         assert slot.run(lambda: through_an_alias("postgres")) == ["postgres"]
 
+    def test_an_unused_connection_of_a_removed_alias_does_not_reach_the_next_task(self, configure, slot):
+        def leave_unused():
+            configure()
+            assert connections[ALIAS].connection is None
+            del connections.settings[ALIAS]
+
+        slot.run(leave_unused)
+
+        assert slot.run(lambda: configure(NAME="postgres") or sql("SELECT current_database()")) == [
+            "postgres"
+        ]
+
+    def test_a_connection_keeps_its_database_when_another_task_defines_the_alias(self, configure, slot):
+        def query_later():
+            configure(NAME="postgres")
+            assert connections[ALIAS].connection is None
+            configure()  # as the task of another tenant does in its thread
+            return sql("SELECT current_database()")
+
+        assert slot.run(query_later) == ["postgres"]
+
+    def test_a_task_gets_its_own_definition_of_an_alias_that_the_worker_has_used(self, slot, monkeypatch):
+        def define_and_query():
+            assert connections["default"].connection is None  # as before a Celery task
+            with monkeypatch.context() as patched:
+                patched.setitem(
+                    connections.settings, "default", connections.settings["default"] | {"NAME": "postgres"}
+                )
+                return sql("SELECT current_database()", "default")
+
+        assert slot.run(define_and_query) == ["postgres"]
+
+    def test_aliases_that_other_tasks_add_meanwhile_fail_no_task(self, configure, slot, monkeypatch):
+        class Alias(str):
+            """Adds an alias whenever Django looks for this one's connection, as another thread may."""
+
+            def __hash__(self):
+                if is_armed:
+                    added.append(name := f"added_{len(added)}")
+                    connections.settings[name] = connections.settings["default"]
+                return super().__hash__()
+
+        configure()
+        added, is_armed = [], False
+        monkeypatch.setitem(connections.settings, Alias("other"), connections.settings["default"])
+        is_armed = True
+        try:
+            assert slot.run(lambda: sql("SELECT 7")) == [7]
+        finally:
+            is_armed = False
+            for name in added:
+                del connections.settings[name]
+        assert added
+
     def test_a_session_of_another_vendor_is_closed(self, configure, slot, tmp_path):
         configure(ENGINE="django.db.backends.sqlite3", NAME=tmp_path / "db", CONN_MAX_AGE=None)
         slot.run(lambda: sql("CREATE TEMP TABLE scratch (a)"))

@@ -19,6 +19,7 @@ from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import publish
 from tenantfair.db import sqlstates
 from tenantfair.db.other_connections import on_other_connections, pooled_aliases
+from tenantfair.db.own_connections import own_connections
 from tenantfair.exceptions import BacklogFull
 from tenantfair.execution.isolation import has_running_loop
 from tenantfair.execution.leftovers.schemas import for_job
@@ -205,7 +206,7 @@ def _reconnecting(function: Callable[[], T]) -> T:
     try:
         return function()
     except OperationalError as error:
-        opened = [each for each in connections.all(initialized_only=True) if each.connection is not None]
+        opened = [each for each in own_connections() if each.connection is not None]
         is_repeatable = all(each.autocommit for each in opened)
         if not (is_repeatable and sqlstates.is_disconnect(error)):
             raise

@@ -17,6 +17,7 @@ from django.db import Error, connections
 
 from tenantfair.db.deadlines import shut_down
 from tenantfair.db.other_connections import pooled_aliases
+from tenantfair.db.own_connections import own_connections
 from tenantfair.db.queries import cancel_queries
 from tenantfair.db.wrapper import Wrapper
 from tenantfair.execution.leftovers import owners
@@ -184,7 +185,7 @@ def close_own() -> None:
 
 def before_job(helper: Helper) -> None:
     """Discard this thread's connections if they were cut, or are in a transaction of another attempt."""
-    for connection in connections.all(initialized_only=True):
+    for connection in own_connections():
         if (watched := _watch_of(connection)) is None:
             continue
         with watched.lock:
@@ -207,7 +208,7 @@ def returning_pooled(*, when: Callable[[], bool]) -> Iterator[None]:
     try:
         yield
     finally:
-        for connection in connections.all(initialized_only=True):
+        for connection in own_connections():
             if connection.alias in unconnected and (watched := _watch_of(connection)) and when():
                 with watched.lock:
                     if not (watched.wrapper.is_in_transaction or watched.wrapper.has_open_cursor):

@@ -11,8 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from django.db import connections
-
+from tenantfair.db.own_connections import own_connections
 from tenantfair.db.wrapper import Wrapper
 from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.execution.sessions.turns import Turn
@@ -44,7 +43,7 @@ class SharingSessions(TaskSessions):
 
     def _give_back(self) -> None:
         self._recalled_by = None
-        listed = connections.all(initialized_only=True)
+        listed = own_connections()
         wrappers = [each for each in self._wrappers if each.connection in listed]
         if threading.get_ident() == self._thread and not any(each.is_needed for each in wrappers):
             for wrapper in wrappers:

@@ -12,10 +12,11 @@ from functools import partial
 from typing import Any, Final
 
 import psycopg
-from django.db import Error, connections
+from django.db import DEFAULT_DB_ALIAS, Error, connections
 
 from tenantfair.claim.records import Lease
 from tenantfair.db.deadlines import shut_down
+from tenantfair.db.own_connections import own_connections
 from tenantfair.db.queries import cancel_queries, is_busy
 from tenantfair.db.transactions import in_transaction
 from tenantfair.db.wrapper import Wrapper
@@ -54,24 +55,31 @@ class TaskSessions:
         running.by_thread[self._thread] = self
         self.is_open = True
         self.store.close_removed()
-        for connection in connections.all(initialized_only=True):
+        for connection in own_connections():
             self.prepare(connection)
 
     def prepare(self, connection: Any) -> None:
         """Make `connection` take a turn and an idle session, or wait for a new one."""
         if connection.vendor == "postgresql":
             self._wrappers.append(wrapper := Wrapper.of(connection))
-            wrapper.open_session = partial(self._open_session, connection, connection.settings_dict)
+            # The worker may have created it. Any other keeps its settings, as in Django, because a later
+            # definition of its alias may be another tenant's.
+            is_early = not self.takes_turns or connection.alias in (DEFAULT_DB_ALIAS, self._lease.database)
+            early_settings = connection.settings_dict if is_early else None
+            wrapper.open_session = partial(self._open_session, connection, early_settings)
 
     def close(self) -> None:
         """Discard this thread's connections, keep the sessions that may serve again, and end its turn."""
         self.is_open = False
         try:
-            while self._wrappers:  # the task may keep a connection object
-                self._wrappers.pop().open_session = None
-            for connection in dict.fromkeys([*connections.all(initialized_only=True), *self.opened]):
+            used = dict.fromkeys([*own_connections(), *self.opened])
+            # Also those that never connected, and whose alias the task has removed from the settings.
+            for connection in [*used, *(each.connection for each in self._wrappers)]:
                 with suppress(AttributeError):  # a connection that the task has made itself is not listed
                     del connections[connection.alias]
+            while self._wrappers:  # the task may keep a connection object
+                self._wrappers.pop().open_session = None
+            for connection in used:
                 if has_running_loop():
                     # Django refuses to close it here, and it would never return to its pool.
                     connection.inc_thread_sharing()
@@ -99,9 +107,9 @@ class TaskSessions:
                     self._end_turn()
 
     def _open_session(
-        self, connection: Any, settings: dict[str, Any], connect: Callable[..., Any], params: dict[str, Any]
+        self, connection: Any, early_settings: object, connect: Callable[..., Any], params: dict[str, Any]
     ) -> Any:
-        if connection not in connections.all(initialized_only=True):  # the task manages it, in any thread
+        if connection not in own_connections():  # the task manages it, in any thread
             return connect(params)
         if self.takes_turns:
             self._take_turn(connection.alias)
@@ -109,8 +117,8 @@ class TaskSessions:
             get = partial(pools.get_session, connection, connect, params, time.monotonic())
             return self._wait_for(connection, get)
         if connection not in self.opened:  # or the task has closed it in order to get a new session
-            current = connections.settings.get(connection.alias, settings)
-            if current is not settings and connection.settings_dict is settings:
+            current = connections.settings.get(connection.alias, early_settings)
+            if current is not early_settings and connection.settings_dict is early_settings:
                 # The task has defined the alias anew, and cannot know that its connection object existed.
                 connection.settings_dict = current
                 params = connection.get_connection_params()

@@ -7,10 +7,11 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 import psycopg
-from django.db import Error, connections
+from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from tenantfair.db import Database
+from tenantfair.db.own_connections import own_connections
 from tenantfair.db.queries import cancel_queries, is_busy
 from tenantfair.db.transactions import in_transaction
 from tenantfair.exceptions import TransactionLeftOpen
@@ -33,13 +34,13 @@ class OpenTransactions:
     def __init__(self) -> None:
         self._before = {
             connection.alias: _State(len(connection.atomic_blocks), in_transaction(connection))
-            for connection in connections.all(initialized_only=True)
+            for connection in own_connections()
         }
 
     def end(self, *, has_failed: bool) -> None:
         """Leave usable connections to the hooks. Raises `TransactionLeftOpen` if a success has lost work."""
         aliases = self.roll_back_new()
-        close_broken(connections.all(initialized_only=True))
+        close_broken(own_connections())
         if aliases and not has_failed:
             raise TransactionLeftOpen(
                 f"the task ended with a transaction open on {', '.join(map(repr, aliases))}; its writes"
@@ -49,7 +50,7 @@ class OpenTransactions:
     def roll_back_new(self) -> list[str]:
         """Roll back the transactions that the task began, and return the aliases on which work was lost."""
         lost = []
-        for connection in connections.all(initialized_only=True):
+        for connection in own_connections():
             before = self._before.get(connection.alias, _State())
             blocks = connection.atomic_blocks[before.atomic_blocks :]
             if not blocks and (before.in_transaction or not in_transaction(connection)):

@@ -12,8 +12,7 @@ from concurrent.futures import Executor, Future
 from functools import partial
 from typing import Any
 
-from django.db import connections
-
+from tenantfair.db.own_connections import own_connections
 from tenantfair.execution import leftovers
 from tenantfair.execution.isolation import ThreadLocalWatch
 from tenantfair.execution.sessions.sharing import SharingSessions
@@ -44,7 +43,7 @@ class Companion(Executor):
     @property
     def has_state(self) -> bool:
         """Whether later code may need this very thread, for a connection or a thread-local. Ask in a job."""
-        is_connected = any(each.connection is not None for each in connections.all(initialized_only=True))
+        is_connected = any(each.connection is not None for each in own_connections())
         return is_connected or self._watch is None or not self._watch.is_clean()
 
     def run(self, job: Callable[[], object]) -> None:

@@ -20,6 +20,7 @@ from tenantfair import claim, databases, metrics
 from tenantfair.conf import get_settings
 from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
+from tenantfair.db.own_connections import own_connections
 from tenantfair.jitter import jittered
 from tenantfair.monitoring import survey, workers
 from tenantfair.moving import forwarding
@@ -177,7 +178,7 @@ class Maintenance(Service):
             return math.inf
         finally:
             # The import of a task may have queried another database, and nothing watches that connection.
-            for other in connections.all(initialized_only=True):
+            for other in own_connections():
                 if other is not connection:
                     other.close()
         job.failures = 0

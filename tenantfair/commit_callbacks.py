@@ -12,7 +12,8 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from django.conf import settings
-from django.db import connections
+
+from tenantfair.own_connections import own_connections
 
 Scope: TypeAlias = Callable[[], AbstractContextManager[object]]
 
@@ -22,7 +23,7 @@ class Unbound(partial[object]):
 
 
 def _in_transaction() -> list[Any]:
-    opened = connections.all(initialized_only=True) if settings.configured else []
+    opened = own_connections() if settings.configured else []
     return [connection for connection in opened if connection.in_atomic_block]
 
 

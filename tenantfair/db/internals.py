@@ -52,7 +52,7 @@ def _used() -> Iterator[Use]:
     if apps.is_installed("django_tenants"):
         yield Use(BLOCK, "_previous_tenant")
         yield from (Use(decorator, "_recreate_cm") for decorator in DECORATORS)
-    yield Use("django.db.utils.ConnectionHandler", "_connections create_connection", lambda kind: kind())
+    yield Use("django.db.utils.ConnectionHandler", "create_connection")
     yield Use("django.core.management.base.OutputWrapper", "_out", lambda kind: kind(StringIO()))
     yield Use(
         "django.db.backends.base.schema.BaseDatabaseSchemaEditor",

@@ -17,8 +17,8 @@ from django.urls import get_script_prefix, get_urlconf, set_script_prefix, set_u
 from django.utils import timezone, translation
 
 from tenantfair.db import dedicated
-from tenantfair.db.own_connections import own_connections
 from tenantfair.db.tenant_schemas import schema_restored, with_current_schema
+from tenantfair.own_connections import own_connections
 
 
 @contextmanager

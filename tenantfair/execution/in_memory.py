@@ -19,7 +19,6 @@ from tenantfair.compat import AnyTask, AnyTaskResult, TaskResultStatus
 from tenantfair.core import payloads
 from tenantfair.core.task_options import options_of
 from tenantfair.db import scopes
-from tenantfair.db.own_connections import own_connections
 from tenantfair.db.transactions import kept_usable
 from tenantfair.execution import ctrl_c
 from tenantfair.execution.context import Attempt, LeaseMonitor
@@ -27,6 +26,7 @@ from tenantfair.execution.ended import Ended, EndState, stored_end
 from tenantfair.execution.execute import Steps
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.results import change, from_lease, task_errors
+from tenantfair.own_connections import own_connections
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Outcome, Retry, Snoozed, Waiting, Yielded
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.runs.outcomes import outcome_name

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 from django.db import connections
 
 from tenantfair.db.deadlines import Deadline
-from tenantfair.db.own_connections import own_connections
+from tenantfair.own_connections import own_connections
 from tenantfair.periodic.ticker import fulfil
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.connections.own import WorkerConnections

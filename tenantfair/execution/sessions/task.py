@@ -16,7 +16,6 @@ from django.db import DEFAULT_DB_ALIAS, Error, connections
 
 from tenantfair.claim.records import Lease
 from tenantfair.db.deadlines import shut_down
-from tenantfair.db.own_connections import own_connections
 from tenantfair.db.queries import cancel_queries, is_busy
 from tenantfair.db.transactions import in_transaction
 from tenantfair.db.wrapper import Wrapper
@@ -27,6 +26,7 @@ from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.transactions import log_left_open
 from tenantfair.execution.sessions.turns import Turn, Turns
 from tenantfair.jitter import jittered
+from tenantfair.own_connections import own_connections
 from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")

@@ -20,11 +20,11 @@ from tenantfair import claim, databases, metrics
 from tenantfair.conf import get_settings
 from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
-from tenantfair.db.own_connections import own_connections
 from tenantfair.jitter import jittered
 from tenantfair.monitoring import survey, workers
 from tenantfair.moving import forwarding
 from tenantfair.moving.route import Route
+from tenantfair.own_connections import own_connections
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
 from tenantfair.periodic.ticker import with_aware_times

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import copy
 from typing import Any
 
 from django.db import connections
@@ -9,5 +10,6 @@ from django.db import connections
 
 def own_connections() -> list[Any]:
     """Return what `connections.all(initialized_only=True)` does, which fails if the aliases change."""
-    own = connections._connections  # type: ignore[attr-defined]
-    return [getattr(own, alias) for alias in list(connections.settings) if hasattr(own, alias)]
+    handler = copy(connections)  # it shares the connection objects
+    handler.settings = connections.settings.copy()
+    return list(handler.all(initialized_only=True))

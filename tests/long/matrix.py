@@ -118,13 +118,16 @@ def main() -> int:
         "--folder", type=Path, default=ROOT / ".matrix", help="for downloads and logs (default: .matrix)"
     )
     parser.add_argument("--oldest", action="store_true", help=f"run a short slice on {OLDEST}")
-    parser.add_argument("--after-ci", action="store_true", help="leave out what --oldest runs")
+    parser.add_argument("--after-ci", action="store_true", help="take samples, and skip what --oldest runs")
     options, tests = parser.parse_known_args()
     folder = options.folder.resolve()
     (folder / "logs").mkdir(parents=True, exist_ok=True)
     tests = tests or [f"tests/{path}" for path in (SHORT_SLICE if options.oldest else SLICE)]
     chosen = options.only or map(combination, [OLDEST] if options.oldest else COMBINATIONS)
-    passed = [run(each, folder, beyond_ci(each, tests) if options.after_ci else tests) for each in chosen]
+    passed = [
+        run(each, folder, [f"--sample={each}", *beyond_ci(each, tests)] if options.after_ci else tests)
+        for each in chosen
+    ]
     print(f"{sum(passed)} of {len(passed)} combinations passed")
     return 0 if all(passed) else 1
 

@@ -14,7 +14,7 @@ from functools import cache
 from pathlib import Path, PurePosixPath
 
 # These only say which gate runs a test.
-LISTS = {"tests/costly.txt", "tests/deferred.txt", "tests/variants.txt"}
+LISTS = {"tests/costly.txt", "tests/deferred.txt", "tests/sampled.txt", "tests/variants.txt"}
 # These name folders and pages on behalf of others, so only their imports count.
 _GO_BETWEENS = ("tests/conftest.py", "tests/support/docs_pages.py", "tests/long/release/dependencies.py")
 # Whoever imports one of these from docs_pages.py may read any page whose path begins so.

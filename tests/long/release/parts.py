@@ -4,6 +4,7 @@ import re
 import shlex
 from typing import NamedTuple
 
+from tenantfair import __version__
 from tests.long import matrix
 from tests.long.release.dependencies import LISTS, Tree
 
@@ -32,7 +33,8 @@ def parts(root):
     def variants(tests, without):
         # A path would change which tests count as variants, so the others are ignored instead.
         ignored = [f"--ignore={name}" for name in sorted(without)]
-        return part("test-variants", ["--strict-skips", "--folder-times", *ignored], needs(*tests) | LISTS)
+        options = ["--strict-skips", "--folder-times", f"--sample={__version__}"]
+        return part("test-variants", [*options, *ignored], needs(*tests) | LISTS)
 
     listed = _listed(today)
     recipes = {test for test in listed if needs(test) & today.pages}
@@ -42,7 +44,7 @@ def parts(root):
         variants(listed - recipes, without=recipes),
         part("test-matrix", ["--after-ci"], needs("tests/long/matrix.py", *sliced) | LISTS),
         part("proof", ["--no-plain-tests"], needs("tests/long/proof/__main__.py")),
-        part("soak", [], needs("tests/long/soak/__main__.py")),
+        part("soak", ["--seconds=180"], needs("tests/long/soak/__main__.py")),
     )
     return dict(zip(NAMES, found, strict=True))
 

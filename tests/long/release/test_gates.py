@@ -1,4 +1,4 @@
-"""The gates fail on a skip that is not expected."""
+"""The gates fail on a skip that is not expected, and take samples only of the listed tests."""
 
 import subprocess
 import sys
@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from tests.support.releases import ROOT
+from tests.support.sampling import SAMPLED, left_out
 from tests.support.skips import EXPECTED
 
 # The input of an inner pytest run.
@@ -35,3 +36,18 @@ def run_pytest(folder, text, *arguments):
 )
 def test_only_an_unexpected_skip_fails_a_strict_run(tmp_path, text, arguments, code):
     assert run_pytest(tmp_path, text, *arguments) == code
+
+
+def test_a_sample_has_a_quarter_of_each_listed_test_and_all_of_the_others():
+    cases = [f"tests/long/processes/test_a.py::test_many[{number}]" for number in range(9)]
+    others = [f"tests/install/test_upgrade_from_0_2_0.py::test_it[{number}]" for number in range(9)]
+    names = [*cases, *others, "tests/long/processes/test_a.py::test_one"]
+
+    first, second = left_out(names, "0.11.0"), left_out(names, "0.12.0")
+
+    assert first != second
+    assert all(len(each) == 6 and each < set(cases) for each in (first, second))
+
+
+def test_each_sampled_path_exists():
+    assert [path for path in SAMPLED if not (ROOT / path).exists()] == []

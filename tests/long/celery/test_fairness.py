@@ -26,7 +26,7 @@ def test_2000_tasks_of_one_tenant_do_not_delay_another_through_a_kill(shop):
 
     gate = shop.gate()
     shop.send(f"[book.delay('noisy', n, n >= {HELD_FROM} and '{gate}') for n in range({NOISY})]")
-    killed = shop.start_worker(f"--concurrency={THREADS}")
+    killed = shop.start_worker(f"--concurrency={THREADS}", "--reserve=0")
     until(lambda: len(held(count("start"))) == THREADS, "every thread waits at the gate")
     interrupted = held(count("start"))
     command = shop._command("tenantfair_certify", "--seconds=600", "--format=json")

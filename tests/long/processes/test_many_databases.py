@@ -239,7 +239,7 @@ def test_a_reserve_process_serves_every_database_and_ends_with_the_batch(stages)
     first.tenantfair |= {"RESERVE_PROCESS": True, "DEFAULT_MAX_ACTIVE_RUNS": 100}
     first.enqueue("hold", str(gate), tenant="default-flood", count=5)
     command = first.start_worker("--batch")
-    until(lambda: len(first.ledger.events("start")) == 2, "the lender is full")
+    until(lambda: len(first.ledger.events("start")) == 3, "the lender is full")
 
     for alias, stage in zip(ALIASES, stages, strict=True):
         (run_id,) = stage.enqueue("quick", tenant=f"{alias}-quiet")

@@ -76,7 +76,7 @@ def test_a_project_that_opens_its_port_by_the_kind_of_process_recovers_from_a_cr
 
 
 def test_a_successor_that_finds_the_port_taken_starts_once_it_is_free(stage, port):
-    worker = stage.start_worker("--max-rss=150M")
+    worker = stage.start_worker("--max-rss=150M", "--reserve=0")
     _, gate, _ = hold(stage)
     outgrow(stage, worker)
     worker.until_said("Address already in use")

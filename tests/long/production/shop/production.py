@@ -8,7 +8,7 @@ from logging.handlers import QueueHandler, QueueListener, SocketHandler
 import sentry_sdk
 import structlog
 from shop.settings import *  # noqa: F403
-from shop.settings import DATABASES, INSTALLED_APPS, TENANTFAIR
+from shop.settings import DATABASES, INSTALLED_APPS
 
 DEBUG = False
 ALLOWED_HOSTS = ["127.0.0.1"]
@@ -17,7 +17,7 @@ DATABASES["default"] |= {"ATOMIC_REQUESTS": True, "CONN_MAX_AGE": 0, "OPTIONS": 
 CACHES = {
     "default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": os.environ["REDIS_URL"]}
 }
-TENANTFAIR |= {"POOL": os.environ["POOL"], "CELERY": {"APP": "shop.tasks.app"}}
+TENANTFAIR = {"POOL": os.environ["POOL"], "CELERY": {"APP": "shop.tasks.app"}}
 
 sentry_sdk.init()
 

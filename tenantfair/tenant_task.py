@@ -176,15 +176,16 @@ class TenantTask(GenericTask[P, R]):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the task as its path and what differs from its definition, which may hold lambdas."""
-        defined = _arguments(_defined_at(self.module_path))
+        definition = _defined_at(self.module_path)
+        defined = _arguments(definition)
         changes = {
             name: value
             for name, value in _arguments(self).items()
-            if name not in ("func", "checks_arguments")
-            and not (
-                name in (*OPTION_NAMES, "stores_timeout", "options_revision") and value is defined.get(name)
-            )
+            if name not in ("func", "checks_arguments", "options_revision")
+            and not (name in (*OPTION_NAMES, "stores_timeout") and value is defined.get(name))
         }
+        if revision_of(self) < revision_of(definition):  # with the definition's, it would count as a copy
+            changes["options_revision"] = self.options_revision
         return _unpickle, (None if self._is_extension else type(self), self.module_path, changes)
 
 

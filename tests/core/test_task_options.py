@@ -74,6 +74,10 @@ def test_a_pickle_keeps_what_differs_from_the_definition():
     assert (loaded.tenant, loaded.priority, loaded.retry_limit, loaded.options.timeout) == ("acme", 4, 7, 60)
 
 
+def test_the_pickle_of_a_copy_has_no_field_that_the_last_release_lacks():
+    assert b"options_revision" not in pickle.dumps(task_options(retry_limit=7)(picky))
+
+
 def test_a_task_that_is_not_at_its_path_cannot_be_pickled():
     with pytest.raises(ValueError, match="no Task at"):
         pickle.dumps(task(test_the_decorator_below_task_is_refused))

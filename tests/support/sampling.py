@@ -28,7 +28,12 @@ def pytest_collection_modifyitems(config, items):
 def left_out(names, seed):
     """Return those of the tests' ids that are not in the sample."""
     cases = defaultdict(list)
-    for name in sorted(names, key=lambda name: sha256(f"{seed} {name}".encode()).digest()):
+
+    def position(name):
+        # Without the function's name, so that the tests of a file share the fixtures of their cases.
+        return sha256(f"{seed} {name.partition('::')[0]} {name.partition('[')[2]}".encode()).digest()
+
+    for name in sorted(names, key=position):
         if name.startswith(SAMPLED):
             cases[name.partition("[")[0]].append(name)
     return {name for own in cases.values() for name in own[math.ceil(len(own) / 4) :]}

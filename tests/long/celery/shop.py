@@ -13,7 +13,7 @@ def tenant_of(name, args, kwargs):
     return args[0]
 
 
-@app.task(name="shop.book")
+@app.task(name="shop.book", acks_late=True)
 def book(customer, number, gate=None):
     ledger.append({"event": "start", "tenant": customer, "number": number})
     if gate:

@@ -61,8 +61,8 @@ def left(state, error=None):
     return line("left", run="a", tenant=TENANT, task="work", state=state, error=error, batch=None)
 
 
-def shown(label, began, state="claimed"):
-    return line("status", 7, began=began, run="a", state=state, label=label)
+def shown(label, began, state="claimed", at=7):
+    return line("status", at, began=began, run="a", state=state, label=label)
 
 
 def in_order(place, started, ended):
@@ -162,7 +162,7 @@ CASES = [
         ran("a", 5, 6, attempt=2),
     ),
     ("an_isolated_run_is_alone", ran("a", 1, 3, "apart"), ran("b", 2, 3, pid=2), ran("b", 2, 3)),
-    ("progress_is_that_of_its_run", LABELLED, shown("first", 6), shown("second", 3)),
+    ("progress_is_that_of_its_run", LABELLED, shown("second", 6), shown("second", 3, at=4)),
     ("progress_is_that_of_its_run", LABELLED, shown("first", 4), shown("foreign", 4)),
     ("a_serial_key_runs_once_at_a_time", in_order(0, 3, 5), in_order(1, 6, 7), in_order(1, 4, 7)),
     ("a_serial_key_keeps_its_order", in_order(0, 3, 5), in_order(1, 6, 7), in_order(1, 1, 2)),

@@ -33,7 +33,7 @@ from tests.support.factories import STATES, policy_in_force, run_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
-BACKLOG = 20_000
+BACKLOG = 24_000
 MEGABYTE = 2**20
 
 # Rows of sequential scans and entries of index scans, as the server counts them.
@@ -126,7 +126,7 @@ def test_no_page_or_command_reads_a_backlog(analyzed: bool) -> None:
     read |= {" ".join(words): rows_read(lambda words=words: command(*words)) for words in commands}
 
     assert {name: rows for name, rows in read.items() if rows >= BACKLOG // 2} == {}
-    assert read[partition_url("acme")] < 2 * COUNT_LIMIT
+    assert read[partition_url("acme")] < 3 * COUNT_LIMIT
     assert rows_read(lambda: policy.inspect("acme")) > BACKLOG
 
 

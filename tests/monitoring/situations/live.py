@@ -66,7 +66,7 @@ def give_back_new_runs(site):
 
 
 def drain_an_import(site):
-    site.enqueue(["acme"], 5000, seconds=0.2)
+    site.enqueue(["acme"], 5000, seconds=0.5)
     site.feed(1, ["acme"])
     site.watch_a_wait_of(3.2 * STANDSTILL)
 

@@ -73,6 +73,14 @@ SLICE = (
     "worker/loop",
     "worker/services/test_timeouts.py",
 )
+# What the release check runs on the combinations between the newest and the oldest.
+MIDDLE_SLICE = (
+    *SHORT_SLICE,
+    "execution/test_control.py",
+    "execution/test_frames.py",
+    "execution/test_isolation.py",
+    "execution/test_unresettable_sessions.py",
+)
 PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n3", "--dist=worksteal", "-m", "not variant")
 PRINT_VERSIONS = """
 import platform, django, psycopg
@@ -118,7 +126,9 @@ def main() -> int:
         "--folder", type=Path, default=ROOT / ".matrix", help="for downloads and logs (default: .matrix)"
     )
     parser.add_argument("--oldest", action="store_true", help=f"run a short slice on {OLDEST}")
-    parser.add_argument("--after-ci", action="store_true", help="take samples, and skip what --oldest runs")
+    parser.add_argument(
+        "--after-ci", action="store_true", help="run only the release check's part of the slice"
+    )
     options, tests = parser.parse_known_args()
     folder = options.folder.resolve()
     (folder / "logs").mkdir(parents=True, exist_ok=True)
@@ -133,7 +143,9 @@ def main() -> int:
 
 
 def beyond_ci(versions: Combination, tests: list[str]) -> list[str]:
-    """Return those of the tests that CI does not run on this combination."""
+    """Return those of the tests that the release check runs on this combination."""
+    if str(versions) in COMBINATIONS[1:-1]:
+        return [test for test in tests if test.removeprefix("tests/") in MIDDLE_SLICE]
     in_ci = SHORT_SLICE if str(versions) == OLDEST else ()
     return [test for test in tests if test.removeprefix("tests/") not in in_ci]
 

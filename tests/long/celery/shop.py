@@ -10,7 +10,7 @@ app.conf.beat_schedule = {"often": {"task": "shop.book", "schedule": 0.5, "args"
 
 
 def tenant_of(name, args, kwargs):
-    return args[0]
+    return None if name == total.name else args[0]
 
 
 @app.task(name="shop.book", acks_late=True)

@@ -51,7 +51,7 @@ def cluster():
 def stage(cluster, tmp_path):
     with psycopg.connect(cluster.url(), autocommit=True) as connection:
         connection.execute("CREATE DATABASE domain")
-    settings = {"DEFAULT_MAX_ACTIVE_RUNS": CAP, "LEASE_SECONDS": LEASE_SECONDS}
+    settings = {"DEFAULT_MAX_ACTIVE_RUNS": CAP, "LEASE_SECONDS": LEASE_SECONDS, "RESERVE": 0}
     with closing(Stage(cluster, "domain", tmp_path, CONCURRENCY=6, **settings)) as stage:
         done = stage.manage("migrate", "tenantfair", "--verbosity=0")
         assert done.returncode == 0, done.stderr

@@ -38,7 +38,7 @@ def stage(network, tmp_path):
             connection.execute("CREATE DATABASE domain")
         done = Stage(server, "domain", tmp_path).manage("migrate", "tenantfair", "--verbosity=0")
         assert done.returncode == 0, done.stderr
-        settings = {"LEASE_SECONDS": 6, "CONCURRENCY": THREADS, "DEFAULT_MAX_ACTIVE_RUNS": CAP}
+        settings = {"LEASE_SECONDS": 6, "CONCURRENCY": THREADS, "DEFAULT_MAX_ACTIVE_RUNS": CAP, "RESERVE": 0}
         with closing(RemoteStage(server, "domain", tmp_path, **settings)) as stage:
             yield stage
 

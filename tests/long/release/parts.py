@@ -10,6 +10,11 @@ from tests.long.release.dependencies import LISTS, Tree
 
 # Those that fail most often come first.
 NAMES = ("recipes", "variants", "matrix", "proof", "soak")
+# A release runs `make bench` and `make demo` themselves.
+_REPEATS = (
+    "tests/benchmarks/test_benchmarks.py::test_small_workloads",
+    "tests/example/test_demo.py::test_the_demo_shows",
+)
 _COMMON = {"Makefile", "pyproject.toml", ".ci/install"}
 
 
@@ -34,6 +39,7 @@ def parts(root):
         # A path would change which tests count as variants, so the others are ignored instead.
         ignored = [f"--ignore={name}" for name in sorted(without)]
         options = ["--strict-skips", "--folder-times", f"--sample={__version__}"]
+        options += [f"--deselect={name}" for name in _REPEATS]
         return part("test-variants", [*options, *ignored], needs(*tests) | LISTS)
 
     listed = _listed(today)

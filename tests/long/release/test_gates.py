@@ -50,4 +50,4 @@ def test_a_sample_has_a_quarter_of_each_listed_test_and_all_of_the_others():
 
 
 def test_each_sampled_path_exists():
-    assert [path for path in SAMPLED if not (ROOT / path).exists()] == []
+    assert [path for path in SAMPLED if not (ROOT / path.partition("::")[0]).exists()] == []

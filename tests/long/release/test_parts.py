@@ -100,9 +100,12 @@ def test_each_test_file_is_in_one_of_the_two_parts_with_variants(clone):
     assert recipes ^ variants == recipes | variants == tests
 
 
-def test_the_matrix_leaves_out_only_what_ci_runs_on_the_same_versions():
+def test_the_matrix_runs_the_whole_slice_on_the_newest_and_with_ci_on_the_oldest_versions():
     tests = ["tests/db", "tests/worker/loop"]
 
-    found = {each: matrix.beyond_ci(matrix.combination(each), tests) for each in matrix.COMBINATIONS}
+    newest, *between, oldest = (
+        matrix.beyond_ci(matrix.combination(each), tests) for each in matrix.COMBINATIONS
+    )
 
-    assert found == dict.fromkeys(matrix.COMBINATIONS, tests) | {matrix.OLDEST: ["tests/worker/loop"]}
+    assert (newest, between, oldest) == (tests, [["tests/db"]] * 3, ["tests/worker/loop"])
+    assert set(matrix.MIDDLE_SLICE) <= set(matrix.SLICE)

@@ -40,18 +40,18 @@ def test_real_workers_raise_the_same_alarms(situation, admin_client, settings, m
             raise error from next(iter(differences), None)
 
 
-@pytest.mark.parametrize("caps", [{}, {"imports": 5}], ids=["advised", "followed"])
+@pytest.mark.parametrize("caps", [{}, {"imports": 8}], ids=["advised", "followed"])
 def test_the_advice_for_a_mail_behind_imports_lets_it_start(caps, settings, tmp_path):
     settings.TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend", "QUEUES": []}}
     with Site(green("imports"), settings, tmp_path) as site:
         site.configure(QUEUE_CAPS=caps)
         site.start_worker()
         site.enqueue(["acme"], 30, options={"queue_name": "imports"}, seconds=600)
-        site.watch_runs(caps.get("imports", 10), claim_token__isnull=False)
+        site.watch_runs(caps.get("imports", 17), claim_token__isnull=False)
         site.enqueue(["acme"], options={"priority": 100})
         mail = Run.objects.get(priority=100).run_id
 
         if caps:
             site.watch_runs(1, status="completed")
         else:
-            site.watch(lambda: "QUEUE_CAPS, such as 5." in runs.explain(mail).advice, "a cap is advised")
+            site.watch(lambda: "QUEUE_CAPS, such as 8." in runs.explain(mail).advice, "a cap is advised")

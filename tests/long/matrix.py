@@ -81,7 +81,7 @@ MIDDLE_SLICE = (
     "execution/test_isolation.py",
     "execution/test_unresettable_sessions.py",
 )
-PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n3", "--dist=worksteal", "-m", "not variant")
+PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n3", "--dist=loadfile", "-m", "not variant")
 PRINT_VERSIONS = """
 import platform, django, psycopg
 print(f"Python {platform.python_version()}, Django {django.__version__},", end=" ")

@@ -205,6 +205,9 @@ def a_task_is_gone(scene):
     Run.objects.create(tenant_id="early", task_path=f"{tasks.__name__}.renamed", wake_at=ago(0))
     scene.expect("task_not_runnable", "cannot import", "incident_tasks.renamed")
 
+    # Or its next attempt, which may be only seconds away, would leave nothing to run.
+    unclaimed = Run.objects.filter(tenant_id="early", claim_token=None)
+    until(lambda: unclaimed.update(wake_at=ago(0) + HOURS), "the run is postponed")
     scene.mend("renamed")
     scene.confirm("link", "Run all matching now")
 

@@ -6,17 +6,18 @@ from urllib.parse import urljoin, urlsplit
 from tenantfair import audit, policy, runs
 from tests.support.admin_pages import Page
 
-# Every hidden name contains it.
-MARK = "zq7"
-HIDDEN_CAP = re.compile(r"\b7,?391\b")
+# Every hidden name contains it. No CSRF token can, because of the hyphen.
+MARK = "zq-7"
+# It is too long to be an id or a part of a UUID.
+HIDDEN_CAP = re.compile(r"\b739,?173,?915\b")
 
 
 def give_hidden_relatives(operator, tenant):
     """Give a tenant a former holder of its id, a parent and a neighbour. `operator` is unlimited."""
     with audit.acting_as(f"{MARK} seller"):
-        policy.put_override(tenant, 7391)
+        policy.put_override(tenant, 739_173_915)
         runs.remove_tenant(tenant)
-        policy.put_override(f"{MARK}-parent", 7391)
+        policy.put_override(f"{MARK}-parent", 739_173_915)
         policy.configure(f"{MARK}-neighbour", parent=f"{MARK}-parent")
         policy.pause(f"{MARK}-neighbour")
     policy.put_override(tenant, 1)

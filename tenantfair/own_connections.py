@@ -1,4 +1,4 @@
-"""Lists this thread's connection objects, while tasks in other threads may add or remove aliases."""
+"""Reaches this thread's connection objects, while tasks in other threads may add or remove aliases."""
 
 from __future__ import annotations
 
@@ -6,10 +6,16 @@ from copy import copy
 from typing import Any
 
 from django.db import connections
+from django.db.utils import ConnectionHandler
+
+
+def connections_now() -> ConnectionHandler:
+    """Return `connections` with the aliases of this moment. Django's loops fail if the aliases change."""
+    handler = copy(connections)  # it shares the connection objects
+    handler.settings = connections.settings.copy()
+    return handler
 
 
 def own_connections() -> list[Any]:
-    """Return what `connections.all(initialized_only=True)` does, which fails if the aliases change."""
-    handler = copy(connections)  # it shares the connection objects
-    handler.settings = connections.settings.copy()
-    return list(handler.all(initialized_only=True))
+    """Return the connection objects that this thread has created."""
+    return list(connections_now().all(initialized_only=True))

@@ -17,10 +17,9 @@ from datetime import UTC, datetime
 from types import FrameType, TracebackType
 from typing import Any, Final
 
-from django.db import connections
-
 from tenantfair.conf import installed_frameworks
 from tenantfair.exceptions import TenantFairError
+from tenantfair.own_connections import connections_now
 
 MAX_FRAMES: Final = 64
 _MAX_EXCEPTIONS: Final = 32
@@ -109,7 +108,7 @@ class _Inspection:
                 self.is_safe = all(whole) and len(whole) < _MAX_EXCEPTIONS and self._formats()
         finally:
             sys.settrace(None)
-            connections.close_all()  # a message may be made from a lazy relation
+            connections_now().close_all()  # a message may be made from a lazy relation
 
     def _read(self, error: BaseException) -> bool:
         """Keep the message and the notes of `error`; return whether they were kept whole."""

@@ -15,7 +15,7 @@ from typing import Any, Final
 from uuid import UUID
 
 import psycopg
-from django.db import Error, connections, transaction
+from django.db import Error, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from tenantfair import metrics
@@ -24,6 +24,7 @@ from tenantfair.db import internals, sqlstates
 from tenantfair.db.deadlines import Deadline
 from tenantfair.db.prepared import uuid_array
 from tenantfair.execution.sessions.task import running
+from tenantfair.own_connections import connections_now
 from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.sql import statement
@@ -134,9 +135,9 @@ class Availability:
             raise
         self._answered_at, self._silent_since = time.monotonic(), None
         self._disk_was_full = False
-        for alias in connections:
-            if _address(connections[alias]) == _address(connection):
-                internals.discard_pool(connections[alias])
+        for other in connections_now().all():
+            if _address(other) == _address(connection):
+                internals.discard_pool(other)
 
     def _recover(
         self, seconds: float, held_tokens: Sequence[UUID], lease_seconds: float, *, was_down: bool

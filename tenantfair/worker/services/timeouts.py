@@ -23,14 +23,13 @@ from datetime import timedelta
 from typing import Final
 from uuid import UUID
 
-from django.db import connections
-
 from tenantfair import metrics
 from tenantfair.execution import leftovers
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.execution.interrupting import in_thread, interrupt, interrupt_softly
 from tenantfair.execution.sessions import task as sessions
+from tenantfair.own_connections import connections_now
 from tenantfair.runs import Failed, Outcome, Released, Retry
 from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.telemetry.failures import flush_reports
@@ -231,7 +230,7 @@ class Timeouts(Service):
                     held.is_given_back = isinstance(outcome, Released)
                     self._leases.leave_to_supervisor(held)
         finally:
-            connections.close_all()
+            connections_now().close_all()
 
     def _outcome(self, held: HeldLease, error: Exception | None) -> Outcome:
         if (record := held.monitor.control.reported_failure) is not None:

@@ -11,7 +11,6 @@ from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any, Final
 
-from django.db import connections
 from prometheus_client import REGISTRY, generate_latest
 from prometheus_client.core import Metric
 from prometheus_client.multiprocess import MultiProcessCollector
@@ -20,6 +19,7 @@ from prometheus_client.registry import Collector
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.prometheus import DomainCollector, gauges_left_out
+from tenantfair.own_connections import connections_now
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.system.metrics_server import (
     EVERYTHING,
@@ -92,7 +92,7 @@ def _collect_here() -> list[Metric]:
         # Only the class: the text of the project's error may hold its data.
         _report(f"a collector raised {type(error).__name__}")
     finally:
-        connections.close_all()
+        connections_now().close_all()
     return families
 
 

@@ -35,7 +35,7 @@ LAST_MIGRATIONS = {
     "0.10.0": "0029",
 }
 # The digest of the SQL that each released migration has installed. `tests/sql/test_definitions.py` prints it.
-FUNCTIONS_BY_MIGRATION = {}
+FUNCTIONS_BY_MIGRATION = {"0031_functions_fits_0029": "efa2d09165c86d2b"}
 # The project of each in tests/install/released.
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}
 LAST_RELEASE = list(COMMITS)[-1]

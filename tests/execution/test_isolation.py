@@ -6,7 +6,7 @@ import os
 import sys
 import threading
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from types import SimpleNamespace
 from unittest.mock import patch
 from weakref import WeakKeyDictionary
@@ -18,6 +18,7 @@ from django.db.backends.signals import connection_created
 from django.utils import timezone, translation
 from django_multitenant.utils import get_current_tenant, set_current_tenant
 
+from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import signals
 from tenantfair.execution import AttemptEnded, execute
 from tenantfair.models import Run
@@ -282,6 +283,21 @@ class TestPersistence:
             assert connections[ALIAS].connection is None
             configure()  # as the task of another tenant does in its thread
             return sql("SELECT current_database()")
+
+        assert slot.run(query_later) == ["postgres"]
+
+    def test_so_does_a_connection_that_the_backends_context_has_made(self, configure, slot, monkeypatch):
+        @contextmanager
+        def attempt_context(backend, tenant_id):
+            configure(NAME="postgres")
+            assert connections[ALIAS].connection is None
+            yield
+
+        def query_later():
+            configure()  # as the context of another tenant does in its thread
+            return sql("SELECT current_database()")
+
+        monkeypatch.setattr(TenantFairBackend, "attempt_context", attempt_context)
 
         assert slot.run(query_later) == ["postgres"]
 

@@ -53,10 +53,10 @@ class TaskSessions:
     def open(self) -> None:
         """Prepare this thread's connections, and from now on those that Django creates for it."""
         running.by_thread[self._thread] = self
-        self.is_open = True
         self.store.close_removed()
         for connection in own_connections():
             self.prepare(connection)
+        self.is_open = True
 
     def prepare(self, connection: Any) -> None:
         """Make `connection` take a turn and an idle session, or wait for a new one."""
@@ -64,7 +64,7 @@ class TaskSessions:
             self._wrappers.append(wrapper := Wrapper.of(connection))
             # The worker may have created it. Any other keeps its settings, as in Django, because a later
             # definition of its alias may be another tenant's.
-            is_early = not self.takes_turns or connection.alias in (DEFAULT_DB_ALIAS, self._lease.database)
+            is_early = not self.is_open or connection.alias in (DEFAULT_DB_ALIAS, self._lease.database)
             early_settings = connection.settings_dict if is_early else None
             wrapper.open_session = partial(self._open_session, connection, early_settings)
 

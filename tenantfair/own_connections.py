@@ -12,7 +12,7 @@ from django.db.utils import ConnectionHandler
 def connections_now() -> ConnectionHandler:
     """Return `connections` with the aliases of this moment. Django's loops fail if the aliases change."""
     handler = copy(connections)  # it shares the connection objects
-    handler.settings = connections.settings.copy()
+    handler.settings = dict(connections.settings)
     return handler
 
 

@@ -1,11 +1,12 @@
 """A thread can list and close its connections while other threads add aliases."""
 
 import re
+from collections import UserDict
 
 import pytest
 from django.db import connections
 
-from tenantfair.own_connections import connections_now
+from tenantfair.own_connections import connections_now, own_connections
 from tests.support.releases import ROOT
 
 
@@ -28,6 +29,24 @@ def test_an_alias_that_is_added_meanwhile_does_not_stop_the_closing(monkeypatch)
         connections_now().close_all()
 
     assert closed == ["default"]
+
+
+def test_the_aliases_stay_in_a_mapping_of_the_projects_own(monkeypatch):
+    class Aliases(UserDict):
+        """Notes its contents. `UserDict.copy()` empties it for a moment, which other threads would see."""
+
+        def __setattr__(self, name, value):
+            sizes.append(len(value))
+            super().__setattr__(name, value)
+
+    sizes, default = [], connections["default"]
+    with monkeypatch.context() as patched:
+        patched.setattr(connections, "settings", Aliases(connections.settings))
+        sizes.clear()
+
+        assert default in own_connections()
+
+    assert 0 not in sizes
 
 
 def test_no_thread_beside_a_task_loops_over_djangos_own_aliases():

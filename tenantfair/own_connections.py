@@ -19,3 +19,8 @@ def connections_now() -> ConnectionHandler:
 def own_connections() -> list[Any]:
     """Return the connection objects that this thread has created."""
     return list(connections_now().all(initialized_only=True))
+
+
+def close_own_connections() -> None:
+    """Close the connections of this thread."""
+    connections_now().close_all()

@@ -6,7 +6,7 @@ from collections import UserDict
 import pytest
 from django.db import connections
 
-from tenantfair.own_connections import connections_now, own_connections
+from tenantfair.own_connections import close_own_connections, own_connections
 from tests.support.releases import ROOT
 
 
@@ -26,7 +26,7 @@ def test_an_alias_that_is_added_meanwhile_does_not_stop_the_closing(monkeypatch)
         with pytest.raises(RuntimeError, match="changed size"):
             connections.close_all()
 
-        connections_now().close_all()
+        close_own_connections()
 
     assert closed == ["default"]
 
@@ -53,7 +53,7 @@ def test_no_thread_beside_a_task_loops_over_djangos_own_aliases():
     loops = re.compile(r"\bconnections\.(close_all|all)\b|for \w+ in connections\b")
     files = [
         path
-        for name in ("core", "execution", "worker")
+        for name in ("core", "db", "execution", "runs", "worker")
         for path in (ROOT / "tenantfair" / name).rglob("*.py")
     ]
 

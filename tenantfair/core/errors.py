@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from tenantfair.conf import installed_frameworks
 from tenantfair.exceptions import TenantFairError
-from tenantfair.own_connections import connections_now
+from tenantfair.own_connections import close_own_connections
 
 MAX_FRAMES: Final = 64
 _MAX_EXCEPTIONS: Final = 32
@@ -108,7 +108,7 @@ class _Inspection:
                 self.is_safe = all(whole) and len(whole) < _MAX_EXCEPTIONS and self._formats()
         finally:
             sys.settrace(None)
-            connections_now().close_all()  # a message may be made from a lazy relation
+            close_own_connections()  # a message may be made from a lazy relation
 
     def _read(self, error: BaseException) -> bool:
         """Keep the message and the notes of `error`; return whether they were kept whole."""

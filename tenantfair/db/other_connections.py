@@ -20,6 +20,7 @@ from django.db import connections
 from tenantfair.db import internals
 from tenantfair.db.tenant_schemas import with_current_schema
 from tenantfair.db.wrapper import Wrapper
+from tenantfair.own_connections import close_own_connections
 
 T = TypeVar("T")
 
@@ -33,7 +34,7 @@ def on_other_connections(function: Callable[[], T]) -> T:
         try:
             return thread.submit(copy_context().run, _call, with_current_schema(function)).result()
         finally:
-            thread.submit(connections.close_all)
+            thread.submit(close_own_connections)
 
 
 def pooled_aliases() -> list[str]:

@@ -18,7 +18,7 @@ from django.utils import timezone, translation
 
 from tenantfair.db import dedicated
 from tenantfair.db.tenant_schemas import schema_restored, with_current_schema
-from tenantfair.own_connections import own_connections
+from tenantfair.own_connections import close_own_connections, own_connections
 
 
 @contextmanager
@@ -65,7 +65,7 @@ def _with_locale_and_urls(function: Callable[[], object]) -> Callable[[], None]:
 
 def _call(function: Callable[[], object], shared: list[BaseDatabaseWrapper]) -> None:
     with ExitStack() as stack:
-        stack.callback(connections.close_all)
+        stack.callback(close_own_connections)
         for alias, settings in list(connections.settings.items()):
             if settings["OPTIONS"].get("pool"):  # callers may hold all its connections
                 own = stack.enter_context(closing(dedicated.create(alias, settings["OPTIONS"])))

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 from django.db import connections
 
 from tenantfair.db.deadlines import Deadline
-from tenantfair.own_connections import connections_now, own_connections
+from tenantfair.own_connections import close_own_connections, connections_now, own_connections
 from tenantfair.periodic.ticker import fulfil
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.connections.own import WorkerConnections
@@ -115,7 +115,7 @@ class Helpers:
     def _new_connections(self) -> Iterator[None]:
         """Install a connection outside the pool for each PostgreSQL database. It opens when it is used."""
         with ExitStack() as stack:
-            stack.callback(lambda: connections_now().close_all())
+            stack.callback(close_own_connections)
             for alias in connections_now():
                 with suppress(Exception):  # an alias that cannot be loaded fails the code that uses it
                     if connections[alias].vendor == "postgresql":

@@ -301,6 +301,16 @@ class TestPersistence:
 
         assert slot.run(query_later) == ["postgres"]
 
+    def test_a_task_that_deletes_its_connection_gets_its_new_definition(self, configure, slot):
+        def define_anew():
+            configure()
+            connections[ALIAS].close()
+            configure(NAME="postgres")
+            del connections[ALIAS]
+            return sql("SELECT current_database()")
+
+        assert slot.run(define_anew) == ["postgres"]
+
     def test_a_task_gets_its_own_definition_of_an_alias_that_the_worker_has_used(self, slot, monkeypatch):
         def define_and_query():
             assert connections["default"].connection is None  # as before a Celery task

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
-from django.db import DatabaseError, ProgrammingError, connections, transaction
+from django.db import DatabaseError, ProgrammingError, transaction
 from django.db.models.functions import Now
 from django.utils.formats import number_format
 from django.utils.translation import gettext as _
@@ -18,6 +18,7 @@ from tenantfair.core.reasons import WaitsFor
 from tenantfair.core.values import moment
 from tenantfair.db import Database, sqlstates
 from tenantfair.models import Run
+from tenantfair.own_connections import connections_now
 from tenantfair.runs.explanation.capacity import Capacity
 from tenantfair.runs.states import IS_CLAIMED
 
@@ -44,7 +45,7 @@ def read_server_waits(database: Database, capacity: Capacity | None = None) -> l
     """
     busy = [each.worker_id for each in capacity.workers if each.busy] if capacity else []
     # Tasks may use any database of the project.
-    names = [str(connections.settings[alias].get("NAME") or "") for alias in list(connections)]
+    names = [str(each.get("NAME") or "") for each in connections_now().settings.values()]
     try:
         with database.savepoint():
             rows = database.rows("server_waits", {"databases": names, "age": _LONG_WAIT})

@@ -14,7 +14,7 @@ from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.resolve import find_task
 from tenantfair.execution.sessions import pools
 from tenantfair.execution.sessions.store import IdleSessions
-from tenantfair.own_connections import connections_now
+from tenantfair.own_connections import close_own_connections
 from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.leases import HeldLease
@@ -87,7 +87,7 @@ class Coroutines:
         except UnknownTask:
             pass  # a thread tries again, and abandons the run
         finally:
-            connections_now().close_all()
+            close_own_connections()
             with self._lock:
                 waiting = self._importing.pop(path, [])
             for held, completer in waiting:

@@ -24,7 +24,7 @@ from tenantfair.jitter import jittered
 from tenantfair.monitoring import survey, workers
 from tenantfair.moving import forwarding
 from tenantfair.moving.route import Route
-from tenantfair.own_connections import connections_now, own_connections
+from tenantfair.own_connections import close_own_connections, own_connections
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
 from tenantfair.periodic.ticker import with_aware_times
@@ -142,7 +142,7 @@ class Maintenance(Service):
         finally:
             self._helpers.cancel()
             self._retention.stop()
-            connections_now().close_all()
+            close_own_connections()
 
     def _pause(self) -> float | None:
         return self._next_step_in

@@ -29,7 +29,7 @@ from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.execution.interrupting import in_thread, interrupt, interrupt_softly
 from tenantfair.execution.sessions import task as sessions
-from tenantfair.own_connections import connections_now
+from tenantfair.own_connections import close_own_connections
 from tenantfair.runs import Failed, Outcome, Released, Retry
 from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.telemetry.failures import flush_reports
@@ -230,7 +230,7 @@ class Timeouts(Service):
                     held.is_given_back = isinstance(outcome, Released)
                     self._leases.leave_to_supervisor(held)
         finally:
-            connections_now().close_all()
+            close_own_connections()
 
     def _outcome(self, held: HeldLease, error: Exception | None) -> Outcome:
         if (record := held.monitor.control.reported_failure) is not None:

@@ -19,7 +19,7 @@ from prometheus_client.registry import Collector
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.prometheus import DomainCollector, gauges_left_out
-from tenantfair.own_connections import connections_now
+from tenantfair.own_connections import close_own_connections
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.system.metrics_server import (
     EVERYTHING,
@@ -92,7 +92,7 @@ def _collect_here() -> list[Metric]:
         # Only the class: the text of the project's error may hold its data.
         _report(f"a collector raised {type(error).__name__}")
     finally:
-        connections_now().close_all()
+        close_own_connections()
     return families
 
 

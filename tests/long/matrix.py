@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -133,11 +134,13 @@ def main() -> int:
     folder = options.folder.resolve()
     (folder / "logs").mkdir(parents=True, exist_ok=True)
     tests = tests or [f"tests/{path}" for path in (SHORT_SLICE if options.oldest else SLICE)]
-    chosen = options.only or map(combination, [OLDEST] if options.oldest else COMBINATIONS)
-    passed = [
-        run(each, folder, [f"--sample={each}", *beyond_ci(each, tests)] if options.after_ci else tests)
-        for each in chosen
-    ]
+    chosen = options.only or list(map(combination, [OLDEST] if options.oldest else COMBINATIONS))
+    passed = []
+    # The later combinations are installed while the earlier ones run.
+    with ThreadPoolExecutor(1) as installer:
+        for each, installed in [(each, installer.submit(install, each, folder)) for each in chosen]:
+            own = [f"--sample={each}", *beyond_ci(each, tests)] if options.after_ci else tests
+            passed.append(run(each, installed, folder, own))
     print(f"{sum(passed)} of {len(passed)} combinations passed")
     return 0 if all(passed) else 1
 
@@ -147,13 +150,19 @@ def beyond_ci(versions: Combination, tests: list[str]) -> list[str]:
     if str(versions) in COMBINATIONS[1:-1]:
         return [test for test in tests if test.removeprefix("tests/") in MIDDLE_SLICE]
     in_ci = SHORT_SLICE if str(versions) == OLDEST else ()
-    return [test for test in tests if test.removeprefix("tests/") not in in_ci]
+    # The release check builds the whole deployment once, among its recipes.
+    return [test for test in tests if test.removeprefix("tests/") not in (*in_ci, "long/production")]
 
 
-def run(versions: Combination, folder: Path, tests: list[str]) -> bool:
+def install(versions: Combination, folder: Path) -> tuple[Path, Path]:
+    """Return the Python of a combination, and the folder of its PostgreSQL's programs."""
+    return virtual_environment(versions, folder), postgresql(versions.postgresql, folder)
+
+
+def run(versions: Combination, installed: Future[tuple[Path, Path]], folder: Path, tests: list[str]) -> bool:
     """Run the tests on one combination, print the result and return whether they passed."""
     try:
-        python, programs = virtual_environment(versions, folder), postgresql(versions.postgresql, folder)
+        python, programs = installed.result()
         found = f"{output_of(python, '-c', PRINT_VERSIONS)}, {output_of(programs / 'postgres', '--version')}"
     except SetupFailed as reason:
         print(f"{versions}: not run: {reason}", flush=True)
@@ -182,9 +191,9 @@ def virtual_environment(versions: Combination, folder: Path) -> Path:
         output_of(interpreter(versions.python, folder), "-m", "venv", "--clear", home)
         installed.touch()
     if installed.read_text().splitlines() != wanted:
-        install = (python, "-m", "pip", "install", "--no-input", "--no-compile")
-        output_of(*install, *wanted)
-        output_of(*install, "--no-deps", "--editable", ROOT)  # for its entry points
+        pip = (python, "-m", "pip", "install", "--no-input", "--no-compile")
+        output_of(*pip, *wanted)
+        output_of(*pip, "--no-deps", "--editable", ROOT)  # for its entry points
         installed.write_text("\n".join(wanted))
     return python
 

@@ -28,6 +28,10 @@ PARTS = {
         # The longest of those that run two at a time come first.
         Part("schedules", "tests.long.interleavings.proof", alone=False),
         Part("faults", "tests.long.faults.proof", alone=False, plain=("by tests",)),
+        Part("mutants", "tests.long.mutants.proof", alone=False, in_quick=False),
+        Part("shares", "tests.long.proof.shares", alone=False, in_quick=False),
+        Part("scale", "tests.long.proof.scale", alone=False, in_quick=False),
+        Part("certificate", "tests.long.proof.certificate", alone=False, plain=("builds", "races")),
         Part("oracle", "tests.long.proof.oracle", alone=False, plain=("forgeries",)),
         Part(
             "cases",
@@ -35,10 +39,6 @@ PARTS = {
             alone=False,
             plain=tuple(Path(path).stem for path in cases.FILES),
         ),
-        Part("certificate", "tests.long.proof.certificate", alone=False, plain=("builds", "races")),
-        Part("shares", "tests.long.proof.shares", alone=False, in_quick=False),
-        Part("scale", "tests.long.proof.scale", alone=False, in_quick=False),
-        Part("mutants", "tests.long.mutants.proof", alone=False, in_quick=False),
         Part("model", "tests.long.proof.model"),
         Part("explain", "tests.long.proof.explain"),
         Part("leases", "tests.long.proof.leases"),

@@ -1,6 +1,7 @@
 """Databases that a release has filled migrate whole, and processes of the last one go on using them."""
 
 import time
+from functools import cache
 from typing import get_args
 
 import pytest
@@ -65,6 +66,12 @@ def objects(alias):
     return [part for part in parts if "tenantfair_" in part and not part.startswith("-- ROW")]
 
 
+@cache
+def objects_of_a_new_database():
+    with scratch_domain("tf_fresh") as fresh:
+        return objects(fresh)
+
+
 @also_later_releases
 def test_everything_that_was_stored_reads_the_same_after_the_upgrade(old, new, aliases, release):
     alias, began = aliases["default"], time.monotonic()
@@ -78,8 +85,7 @@ def test_everything_that_was_stored_reads_the_same_after_the_upgrade(old, new, a
 
     migrate_both(aliases)
 
-    with scratch_domain("tf_fresh") as fresh:
-        assert objects(alias) == objects(fresh)
+    assert objects(alias) == objects_of_a_new_database()
     assert [schema.problems(each) for each in aliases.values()] == [[], []]
     counts = row_counts(alias)
     if release == "0.2.0":  # it had no roster, so the last migration wakes every tenant

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 _LIST = Path(__file__).parents[1] / "sampled.txt"
-SAMPLED = tuple(f"tests/{path}" for path in re.findall(r"^\w\S*", _LIST.read_text(), re.MULTILINE))
+_LINES = re.findall(r"^(\w\S*) *(.*)", _LIST.read_text(), re.MULTILINE)
+SAMPLED = tuple(f"tests/{path}" for path, _word in _LINES)
+THINNED = tuple(f"tests/{path}" for path, word in _LINES if word == "thinned")
 
 
 def pytest_addoption(parser):
@@ -20,7 +22,10 @@ def pytest_addoption(parser):
 def pytest_collection_modifyitems(config, items):
     if (seed := config.getoption("sample")) is None:
         return
-    omitted = left_out([item.nodeid for item in items if item.get_closest_marker("slow")], seed)
+    slow, variants = (
+        [item.nodeid for item in items if item.get_closest_marker(marker)] for marker in ("slow", "variant")
+    )
+    omitted = left_out(slow, seed) | thinned_out(variants, seed)
     config.hook.pytest_deselected(items=[item for item in items if item.nodeid in omitted])
     items[:] = [item for item in items if item.nodeid not in omitted]
 
@@ -37,3 +42,16 @@ def left_out(names, seed):
         if name.startswith(SAMPLED):
             cases[name.partition("[")[0]].append(name)
     return {name for own in cases.values() for name in own[math.ceil(len(own) / 4) :]}
+
+
+def thinned_out(names, seed):
+    """Return the ids of all but a third of each file's tests, in the folders that are thinned."""
+    tests = defaultdict(set)
+    for name in names:
+        if name.startswith(THINNED):
+            tests[name.partition("::")[0]].add(name.partition("[")[0])
+    shuffled = [
+        sorted(own, key=lambda test: sha256(f"{seed} {test}".encode()).digest()) for own in tests.values()
+    ]
+    omitted = {test for own in shuffled for test in own[math.ceil(len(own) / 3) :]}
+    return {name for name in names if name.partition("[")[0] in omitted}

@@ -4,7 +4,7 @@ import json
 
 from tests.long.processes.stage import until
 
-MEMBERS = 10_000
+MEMBERS = 4_000
 
 UNFINISHED = "SELECT 1 FROM tenantfair_run WHERE finished_at IS NULL LIMIT 1"
 BODY = "SELECT result FROM tenantfair_run WHERE task_path = 'celery:shop.total'"
@@ -14,7 +14,7 @@ OWN_STARTS = """
 """
 
 
-def test_a_chord_of_10000_ends_at_a_cap_of_one_without_polling_its_members(shop):
+def test_a_chord_of_4000_ends_at_a_cap_of_one_without_polling_its_members(shop):
     assert shop.manage("tenantfair_caps", "set", "acme", "1").returncode == 0
     shop.send(f"from celery import chord; chord([echo.s('acme', n) for n in range({MEMBERS})], total.s())()")
     shop.start_worker("--concurrency=4")

@@ -10,10 +10,12 @@ from tests.long.release.dependencies import LISTS, Tree
 
 # Those that fail most often come first.
 NAMES = ("recipes", "variants", "matrix", "proof", "soak")
-# A release runs `make bench` and `make demo` themselves.
+# A release runs these at a larger size: as `make bench`, `make demo`, the proof's scale and the soak.
 _REPEATS = (
     "tests/benchmarks/test_benchmarks.py::test_small_workloads",
     "tests/example/test_demo.py::test_the_demo_shows",
+    "tests/monitoring/scale/test_rows_read.py",
+    "tests/long/soak/test_soak.py",
 )
 _COMMON = {"Makefile", "pyproject.toml", ".ci/install"}
 
@@ -35,9 +37,9 @@ def parts(root):
     def needs(*names):
         return today.needed_by(names)
 
-    def variants(tests, without):
+    def variants(tests):
         # A path would change which tests count as variants, so the others are ignored instead.
-        ignored = [f"--ignore={name}" for name in sorted(without)]
+        ignored = [f"--ignore={name}" for name in sorted(today.tests - tests)]
         options = ["--strict-skips", "--folder-times", f"--sample={__version__}"]
         options += [f"--deselect={name}" for name in _REPEATS]
         return part("test-variants", [*options, *ignored], needs(*tests) | LISTS)
@@ -46,8 +48,8 @@ def parts(root):
     recipes = {test for test in listed if needs(test) & today.pages}
     sliced = _below(today, (path.partition("::")[0] for path in matrix.SLICE))
     found = (
-        variants(recipes, without=today.tests - recipes),
-        variants(listed - recipes, without=recipes),
+        variants(recipes),
+        variants(listed - recipes),
         part("test-matrix", ["--after-ci"], needs("tests/long/matrix.py", *sliced) | LISTS),
         part("proof", ["--no-plain-tests"], needs("tests/long/proof/__main__.py")),
         part("soak", ["--seconds=180"], needs("tests/long/soak/__main__.py")),

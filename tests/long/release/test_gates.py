@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.support.releases import ROOT
-from tests.support.sampling import SAMPLED, left_out
+from tests.support.sampling import SAMPLED, left_out, thinned_out
 from tests.support.skips import EXPECTED
 
 # The input of an inner pytest run.
@@ -47,6 +47,18 @@ def test_a_sample_has_a_quarter_of_each_listed_test_and_all_of_the_others():
 
     assert first != second
     assert all(len(each) == 6 and each < set(cases) for each in (first, second))
+
+
+def test_a_thinned_folder_keeps_a_third_of_each_files_tests_with_their_cases():
+    many = [f"tests/long/processes/test_a.py::test_{test}[{case}]" for test in range(9) for case in "ab"]
+    names = [*many, "tests/long/processes/test_b.py::test_one", *(f"tests/admin/{name}" for name in many)]
+
+    first, second = thinned_out(names, "0.11.0"), thinned_out(names, "0.12.0")
+
+    assert first != second
+    assert len(first) == 12
+    assert first < set(many)
+    assert len({name.partition("[")[0] for name in first}) == 6
 
 
 def test_each_sampled_path_exists():

@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from tests.conftest import DEFERRED, VARIANTS
 from tests.long import matrix
 from tests.long.proof import build
 from tests.long.release.__main__ import main
@@ -89,7 +90,7 @@ def test_the_proof_needs_no_repository(tmp_path):
     assert build.checks(tmp_path) == "unknown"
 
 
-def test_each_test_file_is_in_one_of_the_two_parts_with_variants(clone):
+def test_each_file_with_variants_is_in_one_of_the_two_parts(clone):
     known, tests = parts(clone), Tree(clone).tests
     recipes, variants = (
         tests - {word.removeprefix("--ignore=") for word in shlex.split(known[name].arguments)}
@@ -97,15 +98,16 @@ def test_each_test_file_is_in_one_of_the_two_parts_with_variants(clone):
     )
 
     assert "tests/long/application/test_application.py" in recipes
-    assert recipes ^ variants == recipes | variants == tests
+    listed = tuple(f"tests/{path}" for path, _names in VARIANTS + DEFERRED)
+    assert recipes ^ variants == recipes | variants == {test for test in tests if test.startswith(listed)}
 
 
-def test_the_matrix_runs_the_whole_slice_on_the_newest_and_with_ci_on_the_oldest_versions():
-    tests = ["tests/db", "tests/worker/loop"]
+def test_the_matrix_runs_the_long_slice_on_the_newest_and_with_ci_on_the_oldest_versions():
+    tests = ["tests/db", "tests/worker/loop", "tests/long/production"]
 
     newest, *between, oldest = (
         matrix.beyond_ci(matrix.combination(each), tests) for each in matrix.COMBINATIONS
     )
 
-    assert (newest, between, oldest) == (tests, [["tests/db"]] * 3, ["tests/worker/loop"])
+    assert (newest, between, oldest) == (tests[:2], [["tests/db"]] * 3, ["tests/worker/loop"])
     assert set(matrix.MIDDLE_SLICE) <= set(matrix.SLICE)

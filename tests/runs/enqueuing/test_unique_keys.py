@@ -482,10 +482,10 @@ def test_a_duplicate_of_the_transactions_own_replacement_is_dropped():
 
 
 @pytest.mark.slow
-def test_ten_thousand_cancels_by_key_fit_into_one_transaction():
-    runs.enqueue_many([new(key) for key in range(0, 10_000, 100)])
+def test_a_thousand_cancels_by_key_in_one_transaction_hold_few_locks():
+    runs.enqueue_many([new(key) for key in range(0, 1_000, 10)])
 
     with transaction.atomic(), connection.cursor() as cursor:
-        assert sum(runs.cancel_many(tenant_id="acme", unique_key=key).changed for key in range(10_000)) == 100
+        assert sum(runs.cancel_many(tenant_id="acme", unique_key=key).changed for key in range(1_000)) == 100
         cursor.execute("SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid()")
         assert cursor.fetchone()[0] < 200

@@ -39,7 +39,8 @@ for v in 3.15 3.14 3.13 3.12 3.11 3; do \
   done; \
 done; echo "$$second"
 endef
-PYTHON ?= $(shell $(FIND_PYTHON))
+# .ci/install may have fetched a faster one.
+PYTHON ?= $(or $(wildcard $(CURDIR)/.cache/python/bin/python),$(shell $(FIND_PYTHON)))
 
 # A .venv of another folder, or one whose Python is gone, must not be trusted.
 ifneq ($(CURDIR),$(shell $(PY) -c '' 2>/dev/null && cat $(VENV)/.stamp 2>/dev/null))
@@ -61,8 +62,9 @@ test-variants: $(VENV)/.browser $(VENV)/.types ## Run the slow tests that CI lea
 test-oldest: $(VENV)/.stamp ## Run real workers on the oldest supported versions
 	@$(PY) -m tests.long.matrix --oldest $(ARGS)
 
-release-check: $(VENV)/.stamp ## Run what a release needs beyond .ci/run; it skips what has passed (PART=name)
+release-check: ## Run what a release needs beyond .ci/run; it skips what has passed (PART=name)
 	@.ci/install --release
+	@$(MAKE) -s $(VENV)/.stamp
 	@$(PY) -m tests.long.release $(if $(PART),--part $(PART))
 
 lint: $(VENV)/.lint ## Check style, format and import direction

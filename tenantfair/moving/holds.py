@@ -13,7 +13,7 @@ from tenantfair import audit, databases
 from tenantfair.db import wakeups
 from tenantfair.exceptions import MoveRefused
 from tenantfair.models import Partition
-from tenantfair.moving.route import UNDER_WAY, Route, listed, state_of, transaction_on
+from tenantfair.moving.route import UNDER_WAY, Route, end_leases, listed, state_of, transaction_on
 from tenantfair.policy.domain import announce
 from tenantfair.policy.options import NO_LIMITS
 from tenantfair.policy.tenants import end_text, write_columns
@@ -86,9 +86,11 @@ def record_departure(route: Route) -> None:
 
 
 def release(route: Route) -> bool:
-    """Let the tenant start runs on the target. Returns False while it has a lease on the source."""
+    """Let the tenant start runs on the target. Returns False while a run is running on the source."""
     with _both_locked(route) as (source, target):
         route.require_left(source)
+        # A run that has to stay may have an expired lease, and no claim on the source would ever end that.
+        end_leases(route.claimed().filter(route.may_leave()))
         if route.claimed().exists():
             return False
         sent = state_of(source).get("sent")

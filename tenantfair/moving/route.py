@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
-from django.db.models import Q, QuerySet
+from django.db.models import F, Q, QuerySet
 
 from tenantfair import audit, databases, policy
 from tenantfair.conf import SETTING
@@ -17,7 +17,7 @@ from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.models.runs import lease_has_expired
 from tenantfair.policy.tenants import lock_partition
 from tenantfair.quantities import shown
-from tenantfair.runs.states import IS_CLAIMED, IS_UNCLAIMED, UNFINISHED, ids_in_states, in_states
+from tenantfair.runs.states import IS_CLAIMED, IS_UNCLAIMED, NO_CLAIM, UNFINISHED, ids_in_states, in_states
 
 # The entries of `move_state` that say that rows are being handed over.
 UNDER_WAY: Final = ("batch", "batches")
@@ -97,6 +97,11 @@ def listed(alias: str) -> str:
     if alias not in (known := databases.aliases()):
         raise UnknownDatabase(alias, f"{shown(alias)} is not in {SETTING}['DATABASES'] = {list(known)}")
     return alias
+
+
+def end_leases(runs: QuerySet[Run]) -> None:
+    """End the expired leases of `runs` as if they had been given back. Their workers can write no more."""
+    runs.filter(IS_CLAIMED).update(wake_at=F("claimed_at"), **NO_CLAIM)
 
 
 def state_of(row: Partition | None) -> dict[str, Any]:

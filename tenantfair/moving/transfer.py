@@ -16,14 +16,14 @@ from typing import Any, Final, NamedTuple
 from uuid import UUID, uuid4
 
 from django.db import IntegrityError
-from django.db.models import F, Q, QuerySet
+from django.db.models import Q, QuerySet
 
 from tenantfair.db import Database, plans, wakeups
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import batches, rows
-from tenantfair.moving.route import Route, state_of, transaction_on
+from tenantfair.moving.route import Route, end_leases, state_of, transaction_on
 from tenantfair.runs.enqueuing import unique_keys
-from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED, IS_UNCLAIMED, NO_CLAIM, UNFINISHED, ids_in_states
+from tenantfair.runs.states import IS_FINISHED, IS_UNCLAIMED, UNFINISHED, ids_in_states
 
 SHIPMENT_SIZE: Final = 200
 _COMPARED_IDS: Final = 2_000
@@ -181,8 +181,7 @@ def _periodic_tasks(shipment: dict[str, Any]) -> list[rows.Row]:
 
 
 def _freeze_runs(route: Route, ids: Sequence[int]) -> None:
-    # An expired lease ends as if the run had been given back, and its former worker can write no more.
-    _runs(route, ids).filter(IS_CLAIMED).update(wake_at=F("claimed_at"), **NO_CLAIM)
+    end_leases(_runs(route, ids))
     _runs(route, ids).update(moving_to=route.target)
 
 

@@ -10,6 +10,7 @@ from io import StringIO
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection, connections, transaction
+from django.db.models import F
 from django.test import override_settings
 
 from tenantfair import policy, runs
@@ -265,6 +266,27 @@ def test_a_run_waits_on_the_source_while_its_key_is_taken_on_the_target(east, is
     complete(leases, east)
     forward()
     assert (ids_on("default"), runs.get(keyed, using=east).unique_key) == ([], "k")
+
+
+@pytest.mark.parametrize("obstacle", ["key_taken", "protected"])
+def test_an_expired_lease_that_has_to_stay_does_not_hold_the_tenant(east, obstacle):
+    stays = enqueue(unique_key="k")
+    (lease,) = claim("default")
+    assert move() == MoveResult(held=True, running=1)
+    other = enqueue(using=east, unique_key="k" if obstacle == "key_taken" else None)
+    Run.objects.update(claimed_at=F("claimed_at") - timedelta(hours=1))
+
+    with host_table() as cursor:
+        if obstacle == "protected":
+            cursor.execute("INSERT INTO report VALUES (%s)", [stays])
+        assert move() == MoveResult(**{obstacle: 1})
+
+    complete([lease], "default")  # its former worker can write no more
+    leases = claim(east)
+    assert [each.run_id for each in leases] == [other]
+    complete(leases, east)
+    forward()
+    assert [(each.run_id, each.attempt) for each in claim(east)] == [(stays, 2)]
 
 
 def test_a_foreign_key_is_refused_and_never_cascades(east):

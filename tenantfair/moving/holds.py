@@ -85,12 +85,17 @@ def record_departure(route: Route) -> None:
         route.source_database.execute("record_departure", params)
 
 
+def end_expired_leases(route: Route) -> None:
+    """End the tenant's expired leases on the source, where no claim will take them over any more."""
+    with transaction_on(route.source):
+        route.require_left(route.lock(route.source))
+        end_leases(route.claimed().filter(route.may_leave()))
+
+
 def release(route: Route) -> bool:
-    """Let the tenant start runs on the target. Returns False while a run is running on the source."""
+    """Let the tenant start runs on the target. Returns False while it has a lease on the source."""
     with _both_locked(route) as (source, target):
         route.require_left(source)
-        # A run that has to stay may have an expired lease, and no claim on the source would ever end that.
-        end_leases(route.claimed().filter(route.may_leave()))
         if route.claimed().exists():
             return False
         sent = state_of(source).get("sent")

@@ -10,7 +10,7 @@ from datetime import timedelta
 from typing import Any, Final
 
 from django.db import OperationalError, transaction
-from django.db.models import Q
+from django.db.models import Q, QuerySet
 
 from tenantfair import audit, databases, placement, policy, schema
 from tenantfair.conf import get_settings
@@ -148,7 +148,7 @@ class _Move:
             moved=self._has_begun and not (self.result.held or ids or periodic_tasks),
             runs=len(ids) + finished_members.count(),
             periodic_tasks=periodic_tasks,
-            running=self._count_running(),
+            running=self._count_running(route.claimed().exclude(route.may_leave())),
             key_taken=len(transfer.with_taken_keys(route, ids)),
             protected=len(self._referring_tables()),
         )
@@ -180,8 +180,10 @@ class _Move:
     def _send_and_release(self) -> bool:
         holds.record_departure(self.route)
         spare_leases(self.route.source_database)
+        # Before the copy, because a lease that is renewed meanwhile would keep its run or batch behind.
+        holds.end_expired_leases(self.route)
         # Counted first: a run that comes back as a retry must be on the target before that is released.
-        running = self._count_running()
+        running = self._count_running(self.route.claimed())
         arriving = batches.count_arriving(self.route)
         self._report(running=running, key_taken=0, protected=0)
         running += self._send_runs()
@@ -214,9 +216,9 @@ class _Move:
         for counts in shipments:
             self._report(**{name: getattr(self.result, name) + n for name, n in counts._asdict().items()})
 
-    def _count_running(self) -> int:
+    def _count_running(self, claimed: QuerySet[Run]) -> int:
         route = self.route
-        leased = route.claimed().exclude(route.may_leave()).count()
+        leased = claimed.count()
         # Read second, so that a run which is cancelled meanwhile is not missed.
         return leased + len(serial_keys.cancelled_holders(route.source_database, route.tenant))
 

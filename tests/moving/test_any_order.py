@@ -10,7 +10,7 @@ from django.db import connections, transaction
 
 from tenantfair import policy, runs
 from tenantfair.exceptions import DatabasesUnavailable, RunExists, TenantMoved
-from tenantfair.models import Partition, Run
+from tenantfair.models import Partition, Policy, Run
 from tests.moving.support import BOTH, claim, complete, findings, forward, ids_on, move, move_until, partition
 from tests.support.db.many_databases import EAST, PLACED, down
 from tests.support.db.templates import cloned_domain
@@ -302,8 +302,10 @@ def test_the_command_says_that_a_tenant_stays_on_another_database(east):
 
 
 def test_the_leases_that_a_move_waits_for_are_listed(east):
+    policy.synchronize()
+    Policy.objects.update(lease_recovery="manual")
     run_id = run_in("claimed").run_id
-    move_until("finish_shipment")
+    assert move().running == 1
     PLACED["acme"] = east
 
     assert str(run_id) in command("tenantfair_leases", "list", "--tenant=acme")

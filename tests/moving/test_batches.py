@@ -18,7 +18,7 @@ from tenantfair.moving import MoveResult, batches, forwarding, transfer
 from tenantfair.moving.route import Route
 from tenantfair.runs import NewRun
 from tenantfair.runs.actions import removal
-from tenantfair.runs.states import IS_UNCLAIMED
+from tenantfair.runs.states import IS_CLAIMED, IS_UNCLAIMED
 from tenantfair.testing import drain
 from tests.moving.support import (
     BOTH,
@@ -30,6 +30,7 @@ from tests.moving.support import (
     killed_at,
     move,
     move_until,
+    periodic,
 )
 from tests.runs.batches.support import ERROR, batch_of, collect, facts, named, spread
 from tests.support.db.many_databases import EAST, PLACED
@@ -508,3 +509,24 @@ def test_a_tenant_has_not_moved_on_while_a_batch_is_still_arriving(is_idle):
     Batch.objects.update(moving_from="west", moving_to="default")
 
     assert move() == MoveResult(key_taken=1)
+
+
+@pytest.mark.parametrize("then", ["expires", "is retried"])
+def test_a_worker_that_comes_back_during_the_copy_keeps_no_batch_behind(then):
+    batch_of(*"abc")
+    (lease,) = claim("default", 1)
+    periodic()
+    claimed = Run.objects.filter(IS_CLAIMED)
+    claimed.update(claimed_at=LONG_AGO)
+    reports = count(1)
+
+    def come_back(result):
+        if next(reports) == 2:  # this one follows the count of running work
+            runs.heartbeat([lease], using="default")
+        elif result.periodic_tasks and then == "expires":
+            claimed.update(claimed_at=LONG_AGO)
+        elif result.periodic_tasks:
+            runs.finish([runs.Retry(lease=lease, error=ERROR, delay=NOW)], using="default")
+
+    assert move(progress=come_back) == MoveResult(moved=True, runs=3, periodic_tasks=1)
+    assert (on("default"), on(EAST)) == ([], list("abc"))

@@ -26,8 +26,8 @@ from tenantfair.exceptions import (
     UnknownDatabase,
 )
 from tenantfair.models import AuditEntry, Partition, PeriodicTask, Policy, Run
-from tenantfair.moving import MoveResult, transfer
-from tenantfair.moving.route import transaction_on
+from tenantfair.moving import MoveResult, holds, transfer
+from tenantfair.moving.route import Route, transaction_on
 from tenantfair.testing import drain
 from tests.moving.support import (
     BOTH,
@@ -143,16 +143,12 @@ def test_a_lease_stays_with_its_database_when_the_map_changes(east):
     assert runs.get(run_id).state == "completed"
 
 
-def test_a_lease_that_is_renewed_at_the_last_moment_keeps_the_target_held(east):
-    lease = lease_of(run_in("claimed"))
+def test_the_target_is_not_released_while_the_source_has_a_lease(east):
+    enqueue()
+    claim("default")
+    move()
 
-    def renew(result):
-        if result.held and Run.objects.filter(claimed_at=LONG_AGO).exists() and next(reports):
-            runs.heartbeat([lease], using="default")
-
-    reports = iter([False, True])  # the second report follows the count of running work
-
-    assert not move(progress=renew).moved
+    assert not holds.release(Route("acme", "default", east))
     assert partition(east).moving_from == "default"
 
 

@@ -27,7 +27,7 @@ MUTANTS = (
         "move-release",
         "The target is released only when the source has no lease.",
         PythonFunction("tenantfair.moving.holds.release", "route.claimed().exists()", "False"),
-        "moving/test_move.py::test_a_lease_that_is_renewed_at_the_last_moment_keeps_the_target_held",
+        "moving/test_move.py::test_the_target_is_not_released_while_the_source_has_a_lease",
     ),
     Mutant(
         "move-slots",

@@ -16,7 +16,7 @@ from django.db.models.functions import Coalesce, Now
 from tenantfair import databases
 from tenantfair.core.reasons import CAUSES, Cause
 from tenantfair.db import Database
-from tenantfair.db.plans import index_scans_only
+from tenantfair.db.plans import index_scans_only, without_sorts
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition, Run, Schedule, Survey, WorkerStatus
 from tenantfair.models.monitoring import DEAD_KEPT, SILENCE_LIMIT
@@ -320,7 +320,7 @@ class Figures:
         if self.among is not None:
             raise InvalidOption("among", "totals are those of the whole domain; read them without `among`")
         count_own_writes(self._database)
-        with index_scans_only(self.using):
+        with index_scans_only(self.using), without_sorts(self.using):
             [row] = self._database.dicts("count_domain", {"count_limit": LIVE_ROWS})
         workers = [worker for worker in self.reports if worker.silence < SILENCE_LIMIT]
         counts = {name: self._count(name, row) for name in ("tenants", "failed", *STATES)}

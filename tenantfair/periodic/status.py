@@ -11,7 +11,7 @@ from uuid import UUID
 
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
-from tenantfair.db.plans import index_scans_only
+from tenantfair.db.plans import index_scans_only, without_sorts
 from tenantfair.periodic.entries import GRACE, LONGEST_CRON, InvalidEntry, read_named, read_schedule
 from tenantfair.periodic.fan_out import Progress
 from tenantfair.periodic.from_rows import ERRORS_OF_ONE_TICK
@@ -89,7 +89,7 @@ def schedules(*, using: str) -> list[Status]:
     database = Database(using)
     ids = []
     if database.value("periodic_may_read", ["tenantfair_periodictask"]):
-        with index_scans_only(using):
+        with index_scans_only(using), without_sorts(using):
             sizes = {"rows": ROWS_PER_PROBE, "runs": _LATEST_FAILURES}
             ids = [pk for (pk,) in database.rows("periodic_probe_rows", sizes)]
     return of_entries(using=using) + of_rows(ids, using=using)

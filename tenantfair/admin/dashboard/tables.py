@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from contextlib import nullcontext
 from datetime import datetime
 from typing import Any, Final
 
@@ -22,6 +23,7 @@ from tenantfair.admin.runs.listing import failed_runs
 from tenantfair.core.display import printable, quoted
 from tenantfair.core.reasons import WORDING
 from tenantfair.core.values import listed_queues
+from tenantfair.db.plans import without_sorts
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT
 from tenantfair.monitoring import Count, Figures, TenantLoad, Wait
@@ -203,7 +205,10 @@ def _failure_groups(access: Access, period: Period | None) -> dict[tuple[str, st
     """
     since = None if period is None else timezone.now() - PERIODS[period]
     failed = failed_runs(access.runs, RunFilters(since=since))
-    latest = failed.values_list("task_path", ERROR_CLASS, "poisoned_at", FAILED_AT)[:LATEST_FAILURES]
+    rows = failed.values_list("task_path", ERROR_CLASS, "poisoned_at", FAILED_AT)
+    # With statistics from before a burst of failures, PostgreSQL would sort them all.
+    with nullcontext() if access.is_limited else without_sorts(access.using):
+        latest = list(rows[:LATEST_FAILURES])
     times = defaultdict(list)
     for task, error, poisoned_at, at in latest:
         times[task, POISONED if poisoned_at else error or ""].append(at)

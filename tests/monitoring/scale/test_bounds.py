@@ -29,6 +29,7 @@ from tests.support.admin_pages import (
     run_url,
     runs_url,
 )
+from tests.support.db.rows import without_autovacuum
 from tests.support.factories import STATES, policy_in_force, run_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
@@ -87,6 +88,21 @@ def command(*arguments: str) -> str:
     return output.getvalue()
 
 
+@without_autovacuum()
+def test_the_dashboard_sorts_no_burst_of_failures_that_the_statistics_lack() -> None:
+    policy_in_force()
+    for state in STATES:
+        run_in(state)
+    add(BACKLOG, "completed")
+    connection.cursor().execute("VACUUM ANALYZE tenantfair_run")
+    for state in ("waiting", "failed"):
+        add(BACKLOG // 2, state, "globex")
+    client = person(*EVERYTHING)
+
+    assert rows_read(lambda: page_of(client.get(OVERVIEW_URL))) < BACKLOG // 2
+
+
+@without_autovacuum()
 @pytest.mark.parametrize("analyzed", [True, False], ids=["analyzed", "after a burst"])
 def test_no_page_or_command_reads_a_backlog(analyzed: bool) -> None:
     policy_in_force()

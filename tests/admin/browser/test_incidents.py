@@ -209,6 +209,7 @@ def a_task_is_gone(scene):
     unclaimed = Run.objects.filter(tenant_id="early", claim_token=None)
     until(lambda: unclaimed.update(wake_at=ago(0) + HOURS), "the run is postponed")
     scene.mend("renamed")
+    scene.page.reload()  # the list was empty if a worker had the run just then
     scene.confirm("link", "Run all matching now")
 
 

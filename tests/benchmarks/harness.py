@@ -31,7 +31,7 @@ SERVER_OPTIONS = {
     "autovacuum": "off",
 }
 # The settings in the README of the last release.
-RELEASED_SETTINGS = {"DEFAULTS": "0.9"}
+RELEASED_SETTINGS = {}
 
 
 class NotRun(Exception):

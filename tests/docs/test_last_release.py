@@ -15,15 +15,7 @@ from tests.support.docs_pages import ROOT, blocks, section
 pytestmark = pytest.mark.slow
 
 # Each exception: the words of its upgrade step in the changelog, a snippet's text, and what that becomes.
-UPGRADE_STEPS = [
-    # The tutorial shows that `check` has no warning.
-    (
-        "remove `DEFAULTS`",
-        '{"DEFAULTS": "0.9", "DEFAULT_MAX_ACTIVE_RUNS": 2}',
-        '{"DEFAULT_MAX_ACTIVE_RUNS": 2}',
-    ),
-    ("pass `runs.ALL_TENANTS`", "retry_many(state=", "retry_many(tenant_id=runs.ALL_TENANTS, state="),
-]
+UPGRADE_STEPS = []
 
 
 @pytest.fixture(scope="module")

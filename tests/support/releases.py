@@ -20,6 +20,7 @@ COMMITS = {
     "0.9.0": "76156916",
     "0.9.1": "bdd5e26f",
     "0.10.0": "4aaa6359",
+    "0.11.0": "99c91383",
 }
 LAST_MIGRATIONS = {
     "0.1.0": "0002",
@@ -33,6 +34,7 @@ LAST_MIGRATIONS = {
     "0.9.0": "0026",
     "0.9.1": "0026",
     "0.10.0": "0029",
+    "0.11.0": "0031",
 }
 # The digest of the SQL that each released migration has installed. `tests/sql/test_definitions.py` prints it.
 FUNCTIONS_BY_MIGRATION = {"0031_functions_fits_0029": "efa2d09165c86d2b"}

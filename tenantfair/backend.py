@@ -56,6 +56,7 @@ from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.quantities import is_integer, shown
 from tenantfair.spelling import unknown_keys
+from tenantfair.task_results import CURRENT, ResultOwner, RunResult, named_owner, results_of
 from tenantfair.tenant_task import CALL_OPTIONS, TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,
@@ -73,6 +74,7 @@ __all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant", "task_opt
 
 if TYPE_CHECKING:
     from tenantfair.runs.new import Enqueued, NewRun, RunDefaults
+    from tenantfair.runs.reading.owners import Owner
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -193,7 +195,7 @@ class TenantFairBackend(BaseTaskBackend):
         if not is_new:
             # The run may have been pruned meanwhile, or sent at once from a broken transaction.
             with suppress(RunNotFound, TransactionManagementError, InternalError):
-                view = runs.get(run_id, using=self._checked.database)
+                view = runs.get(run_id, tenant_id=runs.ALL_TENANTS, using=self._checked.database)
                 return cast("TaskResult[P, R]", from_view(task, view))
             return result
         facts = {"run_id": result.id, "task": task.module_path}
@@ -201,17 +203,17 @@ class TenantFairBackend(BaseTaskBackend):
             hooks.send(signals.task_enqueued, type(self), lambda: facts, task_result=result)
         return result
 
-    def get_result(self, result_id: str) -> AnyTaskResult:
-        """Return the result of a run of any alias of this backend's database.
+    def get_result(self, result_id: str, *, tenant_id: ResultOwner = CURRENT) -> AnyTaskResult:
+        """Return the result of a run of `tenant_id`, or else of the current tenant if there is one.
 
-        Raises `TaskResultDoesNotExist` for an unknown run, and `TaskResultMismatch` for an unknown task.
+        Raises `TaskResultDoesNotExist` for any other id, and `TaskResultMismatch` for an unknown task.
         """
         from tenantfair import runs
         from tenantfair.execution import UnknownTask, resolve
         from tenantfair.execution.results import from_view
 
         try:
-            view = runs.get(result_id, using=self._checked.database)
+            view = runs.get(result_id, tenant_id=self._owner(tenant_id), using=self._checked.database)
         except (InvalidRun, RunNotFound) as error:
             raise TaskResultDoesNotExist(result_id) from error
         try:
@@ -219,6 +221,11 @@ class TenantFairBackend(BaseTaskBackend):
         except UnknownTask as error:
             raise TaskResultMismatch(error.reason) from error
         return from_view(task, view)
+
+    async def aget_result(self, result_id: str, *, tenant_id: ResultOwner = CURRENT) -> AnyTaskResult:
+        """See `get_result()`."""
+        with results_of(tenant_id):
+            return await super().aget_result(result_id)
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Return what is wrong with this backend's settings, without asking the database."""
@@ -282,6 +289,13 @@ class TenantFairBackend(BaseTaskBackend):
 
         return create(new, using=self._checked.database)
 
+    def _owner(self, tenant_id: ResultOwner) -> Owner:
+        """Return the tenant whose runs a call of `get_result()` finds."""
+        from tenantfair.runs.reading.owners import current_owner
+
+        owner = named_owner.get() if tenant_id is CURRENT else tenant_id
+        return current_owner(self.alias) if owner is CURRENT else owner
+
     def _unnamed_tenant(self) -> TenantKey | Tenantless | None:
         # Around `default_tenant()`, because subclasses override that.
         return unless_refused(self.default_tenant())
@@ -323,7 +337,7 @@ class TenantFairBackend(BaseTaskBackend):
             # The framework copies the arguments whole, however large they are.
             payloads.require_bounded(args, what="args")
             payloads.require_bounded(kwargs, what="kwargs")
-            return TaskResult(
+            return RunResult(
                 task=task,
                 id="",
                 status=TaskResultStatus.READY,

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import AnyTaskResult, Task, TaskResult, TaskResultDoesNotExist
+from tenantfair.task_results import CURRENT, ResultOwner
 
 if TYPE_CHECKING:
     from tenantfair.runs.new import Enqueued, NewRun
@@ -45,11 +46,11 @@ class ImmediateBackend(TenantFairBackend):
         in_memory.start(result)
         return result
 
-    def get_result(self, result_id: str) -> AnyTaskResult:
+    def get_result(self, result_id: str, *, tenant_id: ResultOwner = CURRENT) -> AnyTaskResult:
         """Return the result of one of the latest 10,000 runs of this process."""
         from tenantfair.execution import in_memory
 
-        if (result := in_memory.result_of(str(result_id))) is None:
+        if (result := in_memory.result_of(str(result_id), self._owner(tenant_id))) is None:
             raise TaskResultDoesNotExist(result_id)
         return copy(result)
 

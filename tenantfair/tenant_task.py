@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, Self, TypedDi
 
 from django.utils.module_loading import import_string
 
-from tenantfair.compat import AnyTask, GenericTask, InvalidTask, Task
+from tenantfair.compat import AnyTask, GenericTask, InvalidTask, Task, TaskResult
 from tenantfair.core import values
 from tenantfair.core.task_options import (
     OPTION_NAMES,
@@ -30,6 +30,7 @@ from tenantfair.core.task_options import (
     signature_of,
 )
 from tenantfair.exceptions import InvalidRun, InvalidTenant
+from tenantfair.task_results import CURRENT, ResultOwner, results_of
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 if TYPE_CHECKING:
@@ -149,6 +150,16 @@ class TenantTask(GenericTask[P, R]):
         if options:
             copy = changed(copy, **_as_fields(options))
         return cast("Self", copy if tenant is None else for_tenant(copy, tenant))
+
+    def get_result(self, result_id: str, *, tenant_id: ResultOwner = CURRENT) -> TaskResult[P, R]:
+        """Return the result of a run of `tenant_id`, or else of the task's tenant or the current one."""
+        with results_of(self.tenant or CURRENT), results_of(tenant_id):
+            return super().get_result(result_id)
+
+    async def aget_result(self, result_id: str, *, tenant_id: ResultOwner = CURRENT) -> TaskResult[P, R]:
+        """See `get_result()`."""
+        with results_of(self.tenant or CURRENT), results_of(tenant_id):
+            return await super().aget_result(result_id)
 
     def _is_projects(self, name: str) -> bool:
         """Return whether a project's own task class has a field or a keyword of `using()` by this name."""

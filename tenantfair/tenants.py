@@ -54,7 +54,7 @@ class AllTenants(Enum):
     ALL_TENANTS = "all tenants"
 
 
-# Lets a bulk action select every tenant's runs, so that a forgotten tenant can be refused.
+# Lets a call select every tenant's runs, so that a forgotten tenant can be refused.
 ALL_TENANTS: Final = AllTenants.ALL_TENANTS
 
 MAX_BYTES: Final = 255

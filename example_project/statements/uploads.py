@@ -38,7 +38,7 @@ def book(statement: Import) -> None:
         if not statement.stopped_as:
             return
         # A poisoned part keeps its batch open.
-        runs.cancel_batch(status.id)
+        runs.cancel_batch(status.id, tenant_id=statement.customer.slug)
     starts = range(0, len(statement.content.splitlines()) or 1, LINES_PER_PART)
     # The whole batch belongs to the tenant of its first run.
     part = book_part.using(tenant=statement.customer.slug)

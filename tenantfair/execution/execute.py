@@ -248,6 +248,7 @@ class _Execution:
             if caches is not None:
                 caches.install()
                 stack.callback(caches.close)
+            sessions.running.drop_unused()
             stack.enter_context(keeping_schema())
             entered = stack.enter_context(ExitStack())
             try:

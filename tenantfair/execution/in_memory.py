@@ -30,7 +30,8 @@ from tenantfair.own_connections import own_connections
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Outcome, Retry, Snoozed, Waiting, Yielded
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.runs.outcomes import outcome_name
-from tenantfair.tenants import TENANTLESS, callbacks_of_run
+from tenantfair.runs.reading.owners import Owner, scope_of
+from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, callbacks_of_run
 
 _WORKER_ID: Final = "immediate"
 _MOST_ATTEMPTS: Final = 10_000
@@ -107,9 +108,10 @@ def first_lease(row: Columns) -> Lease:
     )
 
 
-def result_of(run_id: str) -> AnyTaskResult | None:
-    """Return the result of a run, or None if it is not kept."""
-    return None if (run := _runs.get(run_id)) is None else run.result
+def result_of(run_id: str, owner: Owner) -> AnyTaskResult | None:
+    """Return the result of a run, or None if it is not kept or is another tenant's."""
+    run, scope_key = _runs.get(run_id), scope_of(owner)
+    return run.result if run and scope_key in (None, run.lease.tenant_id or TENANTLESS_SCOPE) else None
 
 
 def start(result: AnyTaskResult) -> None:

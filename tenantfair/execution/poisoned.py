@@ -50,7 +50,7 @@ def report_poisoned(logger: logging.Logger, run: Poisoned, worker_id: str | None
 
     def send() -> None:
         with hooks.reporting(facts, log=logger), suppress(RunNotFound, UnknownTask), schema_restored():
-            view = runs.get(run.run_id, using=using)
+            view = runs.get(run.run_id, tenant_id=runs.ALL_TENANTS, using=using)
             finish = partial(_send_finished, logger, view, error, facts)
             if hooks.has_projects_context(view.backend):  # a view may have reaped the run
                 Context().run(scopes.call_in_thread, finish)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from tenantfair.claim.records import Lease
-from tenantfair.compat import AnyTask, AnyTaskResult, TaskError, TaskResult, TaskResultStatus, copy_task
+from tenantfair.compat import AnyTask, AnyTaskResult, TaskError, TaskResultStatus, copy_task
 from tenantfair.runs import RunView
+from tenantfair.task_results import RunResult
 
 _STATUS = {
     "claimed": TaskResultStatus.RUNNING,
@@ -23,7 +24,7 @@ def from_view(task: AnyTask, view: RunView) -> AnyTaskResult:
     errors = task_errors(view.errors)
     # Another run does the work, so this is no failure.
     is_superseded = any(error.exception_class_path == _SUPERSEDED for error in errors)
-    result = TaskResult(
+    result = RunResult(
         task=copy_task(task, queue_name=view.queue_name, priority=view.priority),
         id=str(view.run_id),
         status=_STATUS.get("completed" if is_superseded else view.state, TaskResultStatus.READY),
@@ -46,7 +47,7 @@ def from_lease(task: AnyTask, lease: Lease) -> AnyTaskResult:
     """Return the RUNNING result of a leased run, made from the lease alone."""
     if (task.queue_name, task.priority) != (lease.queue_name, lease.priority):
         task = copy_task(task, queue_name=lease.queue_name, priority=lease.priority)
-    return TaskResult(
+    return RunResult(
         task=task,
         id=str(lease.run_id),
         status=TaskResultStatus.RUNNING,

@@ -2,7 +2,7 @@
 
 `heartbeat`, `checkpoint`, `finish` and `settle` need a lease, and check its claim token. Any code may call
 the other functions. With `using=None`, `tenantfair.databases` finds the database of the tenant or the run.
-A function that takes an id also takes `tenant_id`, and then treats another tenant's id as unknown.
+A function that takes an id finds only the runs of its `tenant_id`, or else of the current tenant, if any.
 
 The folders follow the life of a run:
 

@@ -33,7 +33,7 @@ from tenantfair.runs.explanation.diagnosis import explain
 from tenantfair.runs.outcomes import UNSET
 from tenantfair.runs.reading.owners import Owner, scope_of
 from tenantfair.runs.states import AWAITED_EXPRESSION, IS_CLAIMED, STATE_EXPRESSION, Awaited, State
-from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
+from tenantfair.tenants import ALL_TENANTS, TENANTLESS_SCOPE, AllTenants, TenantKey, Tenantless
 
 _FIRST_PAUSE: Final = 0.01
 _LONGEST_PAUSE: Final = 0.25
@@ -63,7 +63,9 @@ class Status:
         return self.state in {"completed", "failed", "cancelled", "poisoned"}
 
 
-def status(id: UUID | str, *, tenant_id: TenantKey | Tenantless, using: str | None = None) -> Status:
+def status(
+    id: UUID | str, *, tenant_id: TenantKey | Tenantless | AllTenants, using: str | None = None
+) -> Status:
     """Return the status of a tenant's run or batch. Raises `RunNotFound`, also for another tenant's id."""
     return databases.search(partial(_read, values.run_id(id), scope_key=scope_of(tenant_id)), using)
 
@@ -87,7 +89,8 @@ async def await_(
     id: UUID | str, *, timeout: float | timedelta | str, tenant_id: Owner = UNSET, using: str | None = None
 ) -> Status:
     """`wait()` for coroutines. A connection that a poll opens is closed, or returned to its pool, at once."""
-    waiter = _Waiter(id, timeout, tenant_id, using)
+    # The current tenant may be a connection's schema, or take a query.
+    waiter = await sync_to_async(_Waiter)(id, timeout, tenant_id, using)
     while not (found := await sync_to_async(waiter.poll_and_disconnect)()).has_ended:
         await asyncio.sleep(waiter.next_pause(found))
     return found
@@ -175,7 +178,7 @@ def require_room_beside(own: Lease, wanted: UUID, alias: str, *, is_alone: bool)
     """
     if wanted == own.run_id:
         raise WaitRefused("a task cannot wait for its own end")
-    found = explain(wanted, using=alias)
+    found = explain(wanted, tenant_id=ALL_TENANTS, using=alias)
     if found.reason == "at_cap" and found.cap:
         limited = _under_cap(found, alias)
         if _stuck(own, limited, limited) >= found.cap:

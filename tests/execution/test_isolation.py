@@ -21,6 +21,7 @@ from django_multitenant.utils import get_current_tenant, set_current_tenant
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import signals
 from tenantfair.execution import AttemptEnded, execute
+from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.models import Run
 from tenantfair.runs import Released, Retry, Yielded
 from tenantfair.tenants import current_tenant
@@ -311,16 +312,24 @@ class TestPersistence:
 
         assert slot.run(define_anew) == ["postgres"]
 
-    def test_a_task_gets_its_own_definition_of_an_alias_that_the_worker_has_used(self, slot, monkeypatch):
-        def define_and_query():
-            assert connections["default"].connection is None  # as before a Celery task
+    @pytest.mark.parametrize("is_used_by_worker", [False, True])
+    def test_a_task_keeps_its_own_definition_of_default(self, slot, monkeypatch, is_used_by_worker):
+        def define_and_query_later():
+            default = connections.settings["default"]
             with monkeypatch.context() as patched:
-                patched.setitem(
-                    connections.settings, "default", connections.settings["default"] | {"NAME": "postgres"}
-                )
+                patched.setitem(connections.settings, "default", default | {"NAME": "postgres"})
+                assert connections["default"].connection is None
+                patched.setitem(connections.settings, "default", default)  # as another tenant's task does
                 return sql("SELECT current_database()", "default")
 
-        assert slot.run(define_and_query) == ["postgres"]
+        def open_and_use(sessions, open=TaskSessions.open):
+            open(sessions)
+            assert connections["default"].connection is None
+
+        if is_used_by_worker:
+            monkeypatch.setattr(TaskSessions, "open", open_and_use)
+
+        assert slot.run(define_and_query_later) == ["postgres"]
 
     def test_aliases_that_other_tasks_add_meanwhile_fail_no_task(self, configure, slot, monkeypatch):
         class Alias(str):

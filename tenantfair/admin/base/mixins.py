@@ -380,9 +380,9 @@ def _explanation(access: Access, obj: Run | Batch | Partition) -> Explanation | 
     explanation = None
     with suppress(InvalidTenant, RunBusy, RunNotFound), unless_denied(access.using):
         if isinstance(obj, Run):
-            explanation = runs.explain(obj.run_id, using=access.using)
+            explanation = runs.explain(obj.run_id, tenant_id=runs.ALL_TENANTS, using=access.using)
         elif isinstance(obj, Batch):
-            explanation = runs.explain(obj.batch_id, using=access.using)
+            explanation = runs.explain(obj.batch_id, tenant_id=runs.ALL_TENANTS, using=access.using)
         else:
             explanation = pacing.explain_tenant(obj.scope_key or None, using=access.using)
     return None if explanation is None else _visible_part(access, explanation)

@@ -265,7 +265,7 @@ def _change_chosen(
             counted["held"] += 1
             continue
         try:
-            action.operation(run.run_id, using=current_alias())
+            action.operation(run.run_id, tenant_id=runs.ALL_TENANTS, using=current_alias())
         except RunBusy:
             counted["busy"] += 1
         except UniqueKeyTaken:

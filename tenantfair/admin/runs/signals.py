@@ -70,7 +70,9 @@ def signal_view(page: BoundedAdminMixin[Run], request: HttpRequest, object_id: s
     form = SignalForm(request.POST if request.method == "POST" else None)
     if form.is_valid():
         try:
-            runs.signal(run.run_id, form.cleaned_data["payload"], using=current_alias())
+            runs.signal(
+                run.run_id, form.cleaned_data["payload"], tenant_id=runs.ALL_TENANTS, using=current_alias()
+            )
         except InvalidPayload as error:
             form.add_error("payload", _("This cannot be stored: %s") % error)
         except RunBusy:

@@ -147,7 +147,9 @@ def _insert(
     alias = databases.for_tenant(Preparation().tenant(tenant), results.database())
     found = results.read([message.task_id for message in (*messages, joining)], alias)
     earlier = found[joining.task_id].run
-    if earlier is not None and publishing.is_repeated(joining, runs.get(earlier.run_id, using=earlier.alias)):
+    if earlier is not None and publishing.is_repeated(
+        joining, runs.get(earlier.run_id, tenant_id=runs.ALL_TENANTS, using=earlier.alias)
+    ):
         return
     with transaction.atomic(using=alias), publishing.quota_of(messages), payloads.lifted_size_limit():
         counted = {}
@@ -169,10 +171,10 @@ def wake_join(join_id: str, *, has_succeeded: bool = False) -> results.Row | Non
     run = results.read([join_id])[join_id].run
     if run is not None and run.state == "failed" and has_succeeded:
         with suppress(RunBusy, RunNotActive, RunNotFound):  # another member or an operator came first
-            runs.retry(run.run_id, using=run.alias)
+            runs.retry(run.run_id, tenant_id=runs.ALL_TENANTS, using=run.alias)
     if run is not None and run.state == "scheduled":
         with suppress(RunBusy, RunNotActive, RunNotFound):  # it looks by itself later
-            run_now(run.run_id, using=run.alias)
+            run_now(run.run_id, tenant_id=runs.ALL_TENANTS, using=run.alias)
     return run
 
 
@@ -185,9 +187,12 @@ def wake(join_id: str, has_succeeded: bool) -> None:
     if run.state == "claimed":  # it may have looked too early
         context.snooze(delay=timedelta(seconds=_FIRST_PAUSE))
     if run.state == "failed" and has_succeeded:
-        failed = runs.get(run.run_id, using=run.alias)
-        if failed.finished_at is not None and failed.finished_at < runs.get(context.run_id).enqueued_at:
-            runs.retry(run.run_id, using=run.alias)
+        failed = runs.get(run.run_id, tenant_id=runs.ALL_TENANTS, using=run.alias)
+        if (
+            failed.finished_at is not None
+            and failed.finished_at < runs.get(context.run_id, tenant_id=runs.ALL_TENANTS).enqueued_at
+        ):
+            runs.retry(run.run_id, tenant_id=runs.ALL_TENANTS, using=run.alias)
 
 
 @shared_task(name=JOIN, bind=True, ignore_result=True)  # type: ignore[untyped-decorator]

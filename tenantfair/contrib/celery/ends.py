@@ -101,7 +101,7 @@ def enqueue_own(name: str, args: list[Any], tenant_id: str | None, queue: str, *
 def announce_poisoned(own: Task, run_id: str, alias: str) -> None:
     """Fail the task of a poisoned run, as after the loss of its worker."""
     with suppress(RunNotFound):
-        if (run := runs.get(run_id, using=alias)).state != "poisoned":
+        if (run := runs.get(run_id, tenant_id=runs.ALL_TENANTS, using=alias)).state != "poisoned":
             return
         message = latest_message(run.args[0], run.saved_state)
         # Our backend then stores no result for the task, which would outlast an operator's retry.
@@ -130,7 +130,11 @@ def fail(app: Celery, message: Message, error: BaseException) -> None:
 def _has_sent_next_step(message: Message, chain: list[Any] | None) -> bool:
     for task_id in canvas.step_ids((chain or [])[-1:], members=True)[:1]:
         with suppress(RunNotFound):
-            step = runs.get(run_id_of(task_id), using=run_defaults(task_named(_ANNOUNCE)).database)
+            step = runs.get(
+                run_id_of(task_id),
+                tenant_id=runs.ALL_TENANTS,
+                using=run_defaults(task_named(_ANNOUNCE)).database,
+            )
             # The run of a replaced task has the id of a step that it is still waiting for.
             return str(step.args[0].get("sender")).startswith(f"{message.run_id}/")
     return False

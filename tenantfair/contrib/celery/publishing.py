@@ -191,7 +191,7 @@ def _publish_again(message: Message, run: runs.NewRun) -> None:
     """Handle a message whose task id has a run already."""
     using = run_defaults(run.task).database
     with suppress(RunNotFound):  # it has been pruned meanwhile
-        other = runs.get(message.run_id, using=using)
+        other = runs.get(message.run_id, tenant_id=runs.ALL_TENANTS, using=using)
         if other.task_path == PREFIX + revoking.PLACEHOLDER:
             revoking.announce(message)
             return

@@ -66,20 +66,22 @@ def deliver(last: Message, run: runs.RunView, using: str | None) -> bool:
     if latest_message(run.args[0], run.saved_state).nesting >= last.nesting:
         return True  # the step before it has run twice
     try:
-        run = runs.signal(run.run_id, last.stored(), using=using)
+        run = runs.signal(run.run_id, last.stored(), tenant_id=runs.ALL_TENANTS, using=using)
     except RunNotActive:
-        run = runs.get(run.run_id, using=using)
+        run = runs.get(run.run_id, tenant_id=runs.ALL_TENANTS, using=using)
         return run.state == "cancelled" and _GIVEN_UP not in run.pending_signals
     if run.state == "scheduled":
         with suppress(RunBusy, RunNotActive):  # it has started, or will after its pause
-            run_now(run.run_id, using=using)
+            run_now(run.run_id, tenant_id=runs.ALL_TENANTS, using=using)
     return True
 
 
 def give_up(run_id: UUID, alias: str) -> bool:
     """Cancel a replaced task's run and return True, unless a signal has reached it just now."""
     with transaction.atomic(using=alias):
-        if runs.signal(run_id, _GIVEN_UP, using=alias).pending_signals != [_GIVEN_UP]:
+        if runs.signal(run_id, _GIVEN_UP, tenant_id=runs.ALL_TENANTS, using=alias).pending_signals != [
+            _GIVEN_UP
+        ]:
             transaction.set_rollback(True, using=alias)
             return False
         cancel_unannounced(run_id, using=alias)

@@ -80,7 +80,7 @@ def announce(message: Message, *, terminated: bool = False) -> None:
 
 def _revoke_run(task_id: str, terminate: bool, alias: str) -> None:
     run_id = run_id_of(task_id)
-    run = runs.get(run_id, using=alias)
+    run = runs.get(run_id, tenant_id=runs.ALL_TENANTS, using=alias)
     if not run.task_path.startswith(PREFIX) or (SIGNAL in run.pending_signals and not terminate):
         return
     keeping_scope([run.tenant_id], partial(_signal_and_cancel, run_id, terminate, alias))
@@ -90,7 +90,7 @@ def _signal_and_cancel(run_id: UUID, terminate: bool, alias: str) -> None:
     with transaction.atomic(using=alias):
         try:
             # This locks the run, so no worker claims it between here and the cancel.
-            run = runs.signal(run_id, SIGNAL, using=alias)
+            run = runs.signal(run_id, SIGNAL, tenant_id=runs.ALL_TENANTS, using=alias)
         except RunNotActive:
             return
         is_running = run.state == "claimed"
@@ -120,7 +120,10 @@ def _revoke_unsent(task_id: str, terminate: bool, using: str | None) -> None:
                     **columns, args=[message.stored()], status=Run.Status.CANCELLED, finished_at=Now()
                 )
         except IntegrityError:
-            if runs.get(message.run_id, using=alias).task_path != columns["task_path"]:
+            if (
+                runs.get(message.run_id, tenant_id=runs.ALL_TENANTS, using=alias).task_path
+                != columns["task_path"]
+            ):
                 for other in aliases:
                     # Not deleted, because a web process's role may not.
                     Run.objects.using(other).filter(**columns).update(run_id=new_run_id())

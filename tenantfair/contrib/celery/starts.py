@@ -25,6 +25,7 @@ from tenantfair.exceptions import StaleClaim
 from tenantfair.execution import RunContext
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.sessions import task as sessions
+from tenantfair.own_connections import own_connections
 from tenantfair.sql import statement
 
 logger = logging.getLogger("tenantfair.execution")
@@ -60,7 +61,7 @@ def note_first(task: Task, context: RunContext) -> None:
     """Commit the mark, or else end the attempt."""
     if _may_repeat(task):
         return
-    lease = context.running.lease
+    lease, kept = context.running.lease, own_connections()
     try:
         _commit_mark(lease, context.running.using)
     except StaleClaim:
@@ -71,6 +72,7 @@ def note_first(task: Task, context: RunContext) -> None:
         )
         # With the earlier state, because the mark may have been committed.
         raise AttemptEnded(runs.Snoozed(lease, delay=_DELAY, state=lease.state)) from error
+    sessions.running.drop_unused(kept)
 
 
 def _commit_mark(lease: Lease, alias: str) -> None:

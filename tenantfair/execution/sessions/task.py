@@ -5,14 +5,14 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
 import psycopg
-from django.db import DEFAULT_DB_ALIAS, Error, connections
+from django.db import Error, connections
 
 from tenantfair.claim.records import Lease
 from tenantfair.db.deadlines import shut_down
@@ -62,11 +62,13 @@ class TaskSessions:
         """Make `connection` take a turn and an idle session, or wait for a new one."""
         if connection.vendor == "postgresql":
             self._wrappers.append(wrapper := Wrapper.of(connection))
-            # The worker may have created it. Any other keeps its settings, as in Django, because a later
-            # definition of its alias may be another tenant's.
-            is_early = not self.is_open or connection.alias in (DEFAULT_DB_ALIAS, self._lease.database)
-            early_settings = connection.settings_dict if is_early else None
-            wrapper.open_session = partial(self._open_session, connection, early_settings)
+            wrapper.open_session = partial(self._open_session, connection)
+
+    def drop_unused(self, kept: Collection[Any] = ()) -> None:
+        """Discard the unconnected objects that the worker has created. The task may define their aliases."""
+        for connection in own_connections() if self._wrappers else ():
+            if connection.connection is None and connection not in kept:
+                del connections[connection.alias]
 
     def close(self) -> None:
         """Discard this thread's connections, keep the sessions that may serve again, and end its turn."""
@@ -106,9 +108,7 @@ class TaskSessions:
                 if not self.opened:
                     self._end_turn()
 
-    def _open_session(
-        self, connection: Any, early_settings: object, connect: Callable[..., Any], params: dict[str, Any]
-    ) -> Any:
+    def _open_session(self, connection: Any, connect: Callable[..., Any], params: dict[str, Any]) -> Any:
         if connection not in own_connections():  # the task manages it, in any thread
             return connect(params)
         if self.takes_turns:
@@ -116,14 +116,9 @@ class TaskSessions:
         if reuse.is_pooled(connection):
             get = partial(pools.get_session, connection, connect, params, time.monotonic())
             return self._wait_for(connection, get)
-        if connection not in self.opened:  # or the task has closed it in order to get a new session
-            current = connections.settings.get(connection.alias, early_settings)
-            if current is not early_settings and connection.settings_dict is early_settings:
-                # The task has defined the alias anew, and cannot know that its connection object existed.
-                connection.settings_dict = current
-                params = connection.get_connection_params()
-            if session := self.store.take(connection):
-                return session
+        # A task may have closed its connection in order to get a new session.
+        if connection not in self.opened and (session := self.store.take(connection)):
+            return session
         return self._wait_for(connection, partial(connect, params))
 
     def _wait_for(self, connection: Any, connect: Callable[[], Any]) -> Any:
@@ -192,6 +187,11 @@ class Running:
 
     def __init__(self) -> None:
         self.by_thread: dict[int, TaskSessions] = {}
+
+    def drop_unused(self, kept: Collection[Any] = ()) -> None:
+        """Do what `TaskSessions.drop_unused()` does, if this thread runs a worker's task."""
+        if (own := self.by_thread.get(threading.get_ident())) is not None:
+            own.drop_unused(kept)
 
     def begin_turns(self) -> None:
         """Note that this thread is about to call its task."""

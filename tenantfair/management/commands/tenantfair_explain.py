@@ -107,8 +107,8 @@ def _explain_run(text: str, using: str | None) -> tuple[str, runs.Explanation]:
         run_id = text.strip() if digits is None else _whole_id(digits, alias)
         # An explanation knows the options only of a task that has been imported.
         with suppress(UnknownTask, RunNotFound):
-            find_task(runs.get(run_id, using=checked_alias(alias)).task_path)
-        explanation = runs.explain(run_id, using=checked_alias(alias))
+            find_task(runs.get(run_id, tenant_id=runs.ALL_TENANTS, using=checked_alias(alias)).task_path)
+        explanation = runs.explain(run_id, tenant_id=runs.ALL_TENANTS, using=checked_alias(alias))
         if explanation.moved_to is not None and explanation.run_id is not None:
             # The tenant has left, so another database may have a newer copy.
             raise databases.InTransit(explanation.run_id, (alias, explanation))

@@ -36,6 +36,7 @@ from tenantfair.runs.outcomes import MAX_SIGNALS, UNSET
 from tenantfair.runs.reading import RunView, views
 from tenantfair.runs.reading.owners import Owner, owned_by
 from tenantfair.runs.states import CANCEL, QUEUED, RETRY, RUN_NOW, STATE_EXPRESSION, State
+from tenantfair.tenants import ALL_TENANTS
 
 # The columns to write, or None to leave the run unchanged. Times must be database expressions: without
 # USE_TZ, a time that passes through Python can be an hour off while the clocks are put back.
@@ -58,7 +59,7 @@ def cancel(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = 
 
 def cancel_unannounced(run_id: UUID, *, using: str) -> RunView:
     """Do what `cancel()` does, for a framework that need not be told."""
-    return _change(run_id, using, _cancel)
+    return _change(run_id, using, _cancel, ALL_TENANTS)
 
 
 def announce_cancelled(task_paths: Mapping[int, str], alias: str | None) -> None:
@@ -181,7 +182,7 @@ def _pending(signals: Sequence[Any], task_path: str) -> Cast:
     return Cast(Value(f"[{','.join(encoded)}]"), JSONField())
 
 
-def _change(run_id: UUID | str, using: str | None, decide: Decision, tenant_id: Owner = UNSET) -> RunView:
+def _change(run_id: UUID | str, using: str | None, decide: Decision, tenant_id: Owner) -> RunView:
     wanted, owned = values.run_id(run_id), owned_by(tenant_id)
 
     def change(alias: str) -> RunView:

@@ -18,7 +18,6 @@ from django.db import Error, IntegrityError, transaction
 
 from tenantfair import databases, placement
 from tenantfair.compat import Task
-from tenantfair.conf import get_settings
 from tenantfair.core.task_options import Seconds, UniqueKey
 from tenantfair.db import Database, wakeups
 from tenantfair.db.transactions import Transactions
@@ -29,12 +28,12 @@ from tenantfair.runs.batches import marking, reading
 from tenantfair.runs.batches.members import Members, backend_database
 from tenantfair.runs.enqueuing import at_once, backlog, unique_keys
 from tenantfair.runs.enqueuing.moved_tenants import Arrival
-from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation, run_defaults, variant_for
+from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation, variant_for
 from tenantfair.runs.outcomes import UNSET
-from tenantfair.runs.reading.owners import Owner
+from tenantfair.runs.reading.owners import Owner, current_owner
 from tenantfair.runs.states import IS_CLAIMED
 from tenantfair.sql import load
-from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, Tenantless
+from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
 
 # Longer statements are cheaper per row, but each must end before the project's statement_timeout.
 _COPY_ROWS: Final = 5_000
@@ -221,11 +220,8 @@ def _write_all(
 
 
 def _add_members(runs: list[NewRun], batch_id: UUID, tenant_id: Owner, using: str | None) -> list[UUID]:
-    if tenant_id is UNSET and get_settings().has_tenants:
-        task = getattr(runs[0], "task", None) if runs else None
-        current = run_defaults(task if isinstance(task, Task) else None).tenant()
-        if current is not None and current not in ("", TENANTLESS):
-            tenant_id = current
+    if tenant_id is UNSET and runs and isinstance(task := getattr(runs[0], "task", None), Task):
+        tenant_id = current_owner(task.backend)
 
     def add(database: Database) -> list[UUID]:
         with database.read_committed():

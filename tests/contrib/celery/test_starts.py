@@ -218,6 +218,17 @@ def test_the_mark_is_committed_and_leaves_the_task_its_own_connection():
     assert result.result == [True, False, "of the task"]
 
 
+@app.task(name="list the connections")
+def own_aliases():
+    return [each.alias for each in connections.all(initialized_only=True)]
+
+
+def test_the_mark_leaves_no_connection_object_that_would_ignore_the_tasks_own_settings():
+    results = [own_aliases.delay() for _ in range(2)]
+    Worker(until_idle=True, concurrency=1).run()
+    assert [each.result for each in results] == [[], []]
+
+
 @app.task(name="name the session")
 def session_id():
     with connection.cursor() as cursor:

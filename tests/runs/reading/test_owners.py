@@ -1,12 +1,15 @@
 """With `tenant_id`, a function treats another tenant's run or batch as unknown."""
 
 import inspect
+import threading
 from contextlib import nullcontext
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.db import DataError, connection, transaction
 
 from tenantfair import runs
+from tenantfair.compat import signals
 from tenantfair.exceptions import BatchNotFound, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.models import Batch, Run
 from tenantfair.tenants import tenant
@@ -101,6 +104,42 @@ def test_another_tenant_finds_nothing_and_none_is_no_tenant(name):
         call(name, tenant_id=None)
 
     assert stored() == before
+
+
+@pytest.mark.parametrize("owner", ["acme", runs.TENANTLESS])
+def test_while_a_tenant_is_current_it_finds_anothers_only_by_naming_it(name, owner):
+    runs.enqueue_batch([runs.NewRun(task=echo, args=[1])], tenant_id=owner)
+    if "timeout" in PARAMETERS[name]:
+        runs.cancel(Run.objects.get().run_id)
+    before = stored()
+
+    with tenant("globex"):
+        with pytest.raises(TypeError if name == "status" else (RunNotFound, BatchNotFound)):
+            call(name)
+        assert stored() == before
+        for named in (owner, runs.ALL_TENANTS):
+            with transaction.atomic():
+                assert call(name, tenant_id=named) is not None
+                transaction.set_rollback(True)
+
+
+@pytest.mark.parametrize("alias", ["default", "fair"])
+def test_the_projects_own_function_makes_a_tenant_current_unless_it_fails(settings, alias):
+    def with_function(function):
+        ours = {"BACKEND": "tenantfair.backend.TenantFairBackend", "OPTIONS": {"tenant": function}}
+        settings.TASKS = {"default": {"BACKEND": f"{signals.__package__}.backends.dummy.DummyBackend"}}
+        settings.TASKS |= {alias: ours}
+
+    run_id = runs.enqueue(echo, args=[1], tenant_id="acme")
+
+    with_function(lambda: "globex")
+    with pytest.raises(RunNotFound):
+        runs.get(run_id)
+    with_function(lambda: threading.local().request)
+    assert runs.get(run_id).tenant_id == "acme"
+    with_function(lambda: connection.cursor().execute("SELECT 1 / 0"))
+    with pytest.raises(DataError):
+        runs.get(run_id)
 
 
 @pytest.mark.parametrize("owner", [42, runs.TENANTLESS])

@@ -60,6 +60,8 @@ class PeriodicTask(models.Model):
     # Written by workers. Ticks before `open_from` no longer fire. Workers next read the row at `check_at`.
     open_from = models.DateTimeField(db_default=Now(), editable=False)
     check_at = models.DateTimeField(db_default=Now(), editable=False)
+    # The schedule of which `open_from` is a tick. `update()` and TIME_ZONE can change the row's own.
+    last_schedule = models.TextField(null=True, editable=False)  # noqa: DJ001 - NULL until a worker reads it
     # When a worker saw that the row was due, and could not fire it at once. That tick was not missed.
     found_at = models.DateTimeField(null=True, editable=False)
     last_tick_at = models.DateTimeField(_("last tick"), null=True, editable=False)
@@ -119,7 +121,7 @@ class PeriodicTask(models.Model):
         stored = PeriodicTask.objects.using(using).filter(pk=self.pk)
         with transaction.atomic(using=using):
             if timing:
-                stored.exclude(**timing).update(open_from=Now(), check_at=Now())
+                stored.exclude(**timing).update(open_from=Now(), check_at=Now(), last_schedule=None)
             if names:
                 stored.exclude(last_error="").update(check_at=Now(), last_error="")
             super().save(**options)

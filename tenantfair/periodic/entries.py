@@ -176,11 +176,16 @@ def read_tenant(raw: Mapping[str, Any]) -> str | Tenantless:
         raise InvalidEntry("tenant", f"is invalid: {error}") from None
 
 
+def default_zone() -> str:
+    """Return the zone of a cron expression that names none."""
+    return django_settings.TIME_ZONE or "UTC"
+
+
 def _zone(name: object) -> ZoneInfo:
     if isinstance(name, ZoneInfo):
         return name
     try:
-        return ZoneInfo((django_settings.TIME_ZONE or "UTC") if name is None else name)  # type: ignore[arg-type]
+        return ZoneInfo(default_zone() if name is None else name)  # type: ignore[arg-type]
     except (KeyError, OSError, TypeError, ValueError):
         problem = f"must name a zone such as 'Europe/Berlin', not {shown(name)}"
         raise InvalidEntry(

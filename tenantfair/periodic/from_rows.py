@@ -26,7 +26,7 @@ from tenantfair.exceptions import RunBusy
 from tenantfair.jitter import jittered
 from tenantfair.models import Run
 from tenantfair.periodic import owners
-from tenantfair.periodic.entries import GRACE, LONGEST_CRON, Entry, InvalidEntry
+from tenantfair.periodic.entries import GRACE, LONGEST_CRON, Entry, InvalidEntry, default_zone
 from tenantfair.periodic.inserting import Outcome, insert_some, is_lock_timeout, without_waiting
 from tenantfair.periodic.rows import read_row
 from tenantfair.periodic.schedules import INSTANT
@@ -44,6 +44,8 @@ _RETRY_UNREACHABLE: Final = timedelta(seconds=4)
 _RETRY_LOCKED: Final = timedelta(seconds=1)
 # How often the rows of a backlog are marked as found.
 _MARK_FOUND_EVERY: Final = GRACE / 4
+# How often a worker looks for rows whose schedule has changed without `save()`.
+_WAKE_CHANGED_EVERY: Final = timedelta(minutes=30)
 # How long rows stay locked while another database does not answer.
 _DELIVERY_SECONDS: Final = 3.0
 _LOCKED: Final = "another transaction has locked the unique key or the tenant"
@@ -84,6 +86,7 @@ class _Change(NamedTuple):
     check_at: datetime | None
     last_error: str
     open_from: datetime | None = None
+    schedule: str | None = None
     last_tick_at: datetime | None = None
     found_at: datetime | None = None
     run_id: UUID | None = None
@@ -99,7 +102,7 @@ class RowTicker(Ticker):
         # Where the lap over the tenants of a backlog goes on, and whether it has changed anything.
         self._lap_start = ""
         self._has_progress = False
-        self._marked_at = self._looked_at
+        self._marked_at = self._woken_at = self._looked_at
 
     @property
     def is_waiting(self) -> bool:
@@ -122,14 +125,14 @@ class RowTicker(Ticker):
     def rest(self, now: datetime, check_at: datetime | None) -> float:
         """Take a result of periodic_next_row.sql, and return for how many seconds there is nothing to do."""
         self._look(now)
-        if self._calls:
+        if self._calls or now - self._woken_at >= _WAKE_CHANGED_EVERY:
             return 0
         return math.inf if check_at is None else max((check_at - now).total_seconds(), 0)
 
     def _fire_batch(self, now: datetime | None) -> float:
         (next_row,) = self._fetch_alone("periodic_next_row")
         now = now or next_row["clock"]
-        if wait := self.rest(now, next_row["check_at"]):
+        if wait := self.rest(now, now if self._wake_changed(now) else next_row["check_at"]):
             return wait
         self._commit(
             self._distribute([self._judge(row, now) for row in self._read(now)]), now, self._database
@@ -160,25 +163,37 @@ class RowTicker(Ticker):
                 # The smallest text after the last tenant.
                 self._lap_start = f"{tenants[-1]}\x01" if len(tenants) == _BATCH else ""
             tenants = [tenant for tenant in tenants if tenant not in self._calls]
-            return self._fetch(
-                "periodic_read_rows", now=now, tenants=tenants, share=share, longest_cron=LONGEST_CRON
-            )
+            return self._fetch("periodic_read_rows", now=now, tenants=tenants, share=share, **_of_schedules())
+
+    def _wake_changed(self, now: datetime) -> bool:
+        """Now and then, make the rows due whose schedule has changed. Return whether there were any."""
+        if now - self._woken_at < _WAKE_CHANGED_EVERY:
+            return False
+        has_woken = self._update_all("periodic_wake_changed", now=now, **_of_schedules())
+        self._woken_at = now
+        return has_woken
 
     def _mark_found(self, now: datetime) -> None:
         """Tell workers that start during a backlog that its ticks were not missed."""
         if now - self._marked_at >= _MARK_FOUND_EVERY:
-            params: dict[str, Any] = {"now": now, "missed_before": self._watching_since - GRACE, "after": -1}
-            while params["after"] is not None:
-                with without_waiting(self._database):
-                    params["after"] = self._database.value("periodic_mark_found", params)
+            self._update_all("periodic_mark_found", now=now, missed_before=self._watching_since - GRACE)
             self._marked_at = now
+
+    def _update_all(self, name: str, /, **params: Any) -> bool:
+        """Repeat a statement that returns the last id it has changed. Return whether it has changed any."""
+        after = -1
+        while True:
+            with without_waiting(self._database):
+                if (last := self._database.value(name, params | {"after": after})) is None:
+                    return after >= 0
+            after = last
 
     def _judge(self, row: dict[str, Any], now: datetime) -> _Due:
         """Find the row's tick, and whether it was missed."""
         due = _Due(row)
         try:
             due.entry = entry = read_row(row | _arguments(row), self._using)
-            start, last = row["open_from"], row["last_tick_at"]
+            start, last = _open_from(row, entry, now), row["last_tick_at"]
             if last is not None:
                 start = max(start, last + INSTANT)
             due.tick = entry.schedule.latest(start, now)
@@ -311,6 +326,20 @@ class RowTicker(Ticker):
             self._report_skip(due.label, due.tick)
 
 
+def _of_schedules() -> dict[str, Any]:
+    """Return the parameters of periodic_schedule.sql."""
+    return {"longest_cron": LONGEST_CRON, "zone": default_zone()}
+
+
+def _open_from(row: dict[str, Any], entry: Entry, now: datetime) -> datetime:
+    """Return the earliest time at which a tick may fire. The stored one may be a tick of another schedule."""
+    stored: datetime = row["open_from"]
+    if row["last_schedule"] == row["schedule"]:
+        return stored
+    cron, _, zone = (row["last_schedule"] or "").rpartition(" ")
+    return (cron and cron == row["cron"] and entry.schedule.carried_over(stored, zone)) or min(stored, now)
+
+
 def _arguments(row: dict[str, Any]) -> dict[str, Any]:
     try:
         return {key: json.loads(row[key]) for key in ("args", "kwargs")}
@@ -323,8 +352,9 @@ def _arguments(row: dict[str, Any]) -> dict[str, Any]:
 def _change(due: _Due, now: datetime) -> _Change:
     """Return what is stored for a row."""
     pk, outcome = due.row["id"], due.outcome
+    moved_on = _Change(pk, due.following, "", open_from=due.following, schedule=due.row["schedule"])
     if outcome is None:
-        return _Change(pk, due.following, "", open_from=due.following)
+        return moved_on
     if outcome.result == "busy":
         # Most locks are gone in a moment, so the first try again follows at once.
         delay = _RETRY_LOCKED if due.row["last_error"] == _LOCKED else timedelta(0)
@@ -334,6 +364,4 @@ def _change(due: _Due, now: datetime) -> _Change:
         return _Change(pk, now + delay, stored_error(outcome.error))
     errors = {"blocked": f"{_BLOCKED} {outcome.holder} has the unique key", "full": _FULL}
     error = errors.get(outcome.result, "")
-    return _Change(
-        pk, due.following, error, open_from=due.following, last_tick_at=due.tick, run_id=outcome.holder
-    )
+    return moved_on._replace(last_error=error, last_tick_at=due.tick, run_id=outcome.holder)

@@ -207,7 +207,11 @@ class SettingsTicker(Ticker):
         is_absent = stored is not None and schedule in json.loads(stored["absent"]) and not self._is_batch
         if recorded is None or is_absent:
             disputed_since = self._disputed_since.setdefault(name, now) if is_absent and known else now
-            params = {"since": known or now, "is_partial": now - disputed_since > _LONGEST_DEPLOYMENT}
+            since, is_partial = (
+                known or _beginning(entry, stored, now),
+                now - disputed_since > _LONGEST_DEPLOYMENT,
+            )
+            params = {"since": since, "lead": max(since - now, timedelta(0)), "is_partial": is_partial}
             with without_waiting(self._database):
                 (row,) = self._fetch("periodic_register", name=name, schedule=schedule, **params)
             since = row["since"]
@@ -310,6 +314,15 @@ class SettingsTicker(Ticker):
         if entry.database is not None:
             return Pass(entry.run(tick), mapped)
         return Pass(entry.run(tick), *owners.split(self._using, mapped, tick))
+
+
+def _beginning(entry: Entry, stored: dict[str, Any] | None, now: datetime) -> datetime:
+    """Return when a new schedule begins. If only its zone has changed, it goes on at the same time of day."""
+    earlier = json.loads(stored["schedules"]) if stored else {}
+    cron, _, zone = max(
+        earlier, key=lambda each: datetime.fromisoformat(earlier[each]), default=""
+    ).rpartition(" ")
+    return (cron == str(entry.schedule).rpartition(" ")[0] and entry.schedule.carried_over(now, zone)) or now
 
 
 def _schedule_of(raw: object) -> str | None:

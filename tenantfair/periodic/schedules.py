@@ -38,6 +38,10 @@ class Schedule(ABC):
         """Return the first tick at or after `moment`."""
         return self.after(moment - INSTANT)
 
+    def carried_over(self, moment: datetime, zone: str) -> datetime | None:
+        """Return when this schedule is as far as it was at `moment` in `zone`. None if zones don't matter."""
+        return None
+
     def latest(self, start: datetime, end: datetime) -> datetime | None:
         """Return the last tick from `start` to `end`, both included, or None."""
         tick = self.first_from(start)
@@ -92,13 +96,22 @@ class Cron(Schedule):
     def after(self, moment: datetime) -> datetime:
         tick, before = self._next(moment, self.zone), moment - _HOUR
         old, new = self._offset(before), self._offset(tick)
-        follows_clocks = any(field.startswith("*") for field in self.expression.split()[:2])
-        if follows_clocks and (new - old) % _HOUR:
+        if self._follows_clocks and (new - old) % _HOUR:
             # cronsim steps by hours, and can pass a tick where the clocks move by less, as on Lord Howe.
             seconds = range((tick - before) // _SECOND)
             last = bisect_left(seconds, True, key=lambda n: self._offset(before + n * _SECOND) == new) - 1
             return min(tick, self._next(max(moment, before + last * _SECOND), timezone(new)))
         return tick
+
+    def carried_over(self, moment: datetime, zone: str) -> datetime | None:
+        if self._follows_clocks:
+            return None
+        return moment.astimezone(ZoneInfo(zone)).replace(tzinfo=self.zone).astimezone(UTC)
+
+    @property
+    def _follows_clocks(self) -> bool:
+        """Whether it names no fixed times of day."""
+        return any(field.startswith("*") for field in self.expression.split()[:2])
 
     def _offset(self, moment: datetime) -> timedelta:
         return moment.astimezone(self.zone).utcoffset() or timedelta(0)

@@ -198,7 +198,7 @@ def test_a_batch_reads_a_few_pages_however_many_rows_are_due():
         params = {"now": at("2090-01-01"), "start": "", "limit": 100, "tenants": ["1"], "share": 25}
         for name in ("periodic_oldest_tenants", "periodic_next_tenants", "periodic_read_rows"):
             explain = f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {statement(name)}"
-            cursor.execute(explain, params | {"longest_cron": 1})
+            cursor.execute(explain, params | {"longest_cron": 1, "zone": "UTC"})
             plan = cursor.fetchone()[0][0]["Plan"]
             assert plan["Shared Hit Blocks"] + plan["Shared Read Blocks"] < 120, name
 

@@ -5,6 +5,7 @@ CROSS JOIN LATERAL (
     SELECT
         id, xmin::text AS version, task, every, tenant, args::text, kwargs::text, timezone, missed, last_error,
         left(cron, %(longest_cron)s + 1) AS cron,
+        last_schedule, {{ periodic_schedule }} AS schedule,
         open_from AT TIME ZONE 'UTC' AS open_from,
         found_at AT TIME ZONE 'UTC' AS found_at,
         last_tick_at AT TIME ZONE 'UTC' AS last_tick_at

@@ -1,6 +1,7 @@
 -- Moves locked rows to their next tick, or postpones them. A null `open_from` leaves the tick open.
 UPDATE tenantfair_periodictask AS task
 SET open_from = coalesce(change.open_from, task.open_from),
+    last_schedule = coalesce(change.schedule, task.last_schedule),
     check_at = change.check_at,
     found_at = change.found_at,
     last_tick_at = coalesce(change.last_tick_at, task.last_tick_at),
@@ -13,8 +14,9 @@ FROM unnest(
     %(check_at)s::timestamptz[],
     %(last_error)s::text[],
     %(open_from)s::timestamptz[],
+    %(schedule)s::text[],
     %(last_tick_at)s::timestamptz[],
     %(found_at)s::timestamptz[],
     %(run_id)s::uuid[]
-) AS change (id, check_at, last_error, open_from, last_tick_at, found_at, run_id)
+) AS change (id, check_at, last_error, open_from, schedule, last_tick_at, found_at, run_id)
 WHERE task.id = change.id AND task.id = ANY (%(id)s::bigint[])

@@ -10,7 +10,7 @@ READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 
 
 class Migration(migrations.Migration):
-    dependencies = [("tenantfair", "0031_functions_fits_0029")]
+    dependencies = [("tenantfair", "0032_fields_fits_0031")]
 
     # Going back does nothing here, so that `zero` reaches 0000_all, which drops everything.
     operations = [

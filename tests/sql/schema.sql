@@ -249,6 +249,7 @@ CREATE TABLE tenantfair_periodictask (
     last_error text NOT NULL,
     last_runs jsonb,
     found_at timestamp with time zone,
+    last_schedule text,
     CONSTRAINT tenantfair_periodictask_every_check CHECK ((every >= 0)),
     CONSTRAINT tenantfair_periodictask_pkey PRIMARY KEY (id),
     CONSTRAINT tenantfair_periodic_name UNIQUE (tenant, name)
@@ -1392,9 +1393,24 @@ CREATE FUNCTION tenantfair_make_picks(p_plan tenantfair_plan,
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_mark_backlog(p_scope_key text, p_added integer, p_most bigint)
+    RETURNS boolean
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET client_min_messages=error
+    SET enable_seqscan=off
+    SET lock_timeout=0
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_mark_elsewhere(p_scope_keys text[], p_aliases text[])
     RETURNS void
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_mark_inserted(p_scope_key text, p_quota integer)
+    RETURNS void
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE STRICT SECURITY INVOKER
     SET search_path=<schema>, pg_temp;
 
 
@@ -1516,6 +1532,13 @@ CREATE FUNCTION tenantfair_nudged_queues(p_except jsonb)
 CREATE FUNCTION tenantfair_only_counted(p_queue text)
     RETURNS text
     LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_open_quota(p_scope_key text, p_default integer)
+    RETURNS integer
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp;
 
 
 CREATE FUNCTION tenantfair_outcome_rows(p_outcomes tenantfair_outcome[],
@@ -2031,6 +2054,12 @@ CREATE FUNCTION tenantfair_take_key(p_run bigint)
     RETURNS boolean
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
     SET lock_timeout=50ms
+    SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_take_mark(p_key integer, p_mark integer)
+    RETURNS text
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
     SET search_path=<schema>, pg_temp;
 
 

@@ -1,8 +1,8 @@
 """Keeps each tenant's unfinished runs within its quota, `max_backlog`.
 
-A backlog is the tenant's count plus the transaction's own writes. It is read without a lock, so transactions
-that overlap can pass the quota together. It comes with a statement that the enqueue sends anyway, which takes
-`params()`. What the database inserts or revives by itself, and what a move brings, never passes through here.
+A backlog is the tenant's count plus the transaction's own writes. It comes with a statement that the enqueue
+sends anyway, which takes `params()`. `tenantfair_mark_backlog` adds the runs of other open transactions.
+What the database inserts or revives by itself, and what a move brings, never passes through here.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Self
+from typing import Any, Final, NoReturn, Self
 from uuid import UUID
 
 from tenantfair import databases, metrics
@@ -27,6 +27,8 @@ _is_exempt: Final = ContextVar("tenantfair_is_exempt_from_quota", default=False)
 _has_margin: Final = ContextVar("tenantfair_has_margin_above_quota", default=False)
 # The margin is as large as the quota, but a small quota must leave room for an ordinary fan-out too.
 _SMALLEST_MARGIN: Final = 1000
+# What `tenantfair_mark_inserted` names in its error.
+CONSTRAINT: Final = "tenantfair_quota"
 
 
 @contextmanager
@@ -61,6 +63,8 @@ class _Backlog:
     shipment: str | None
     shipped: int
     receipts: list[str] | None
+    # How many of `unfinished` are on the other database.
+    elsewhere: int = 0
 
     def without_copies_on(self, other: _Backlog) -> int:
         """Return how many runs are unfinished, apart from those that a move has delivered and not deleted."""
@@ -105,28 +109,45 @@ class Backlogs:
             for scope in scopes:
                 here, there = self._by_scope[scope], others.get(scope)
                 if there is not None:
-                    here.unfinished = here.without_copies_on(there) + there.without_copies_on(here)
+                    total = here.without_copies_on(there) + there.without_copies_on(here)
+                    here.elsewhere, here.unfinished = total - here.unfinished, total
                     here.quota = there.quota if here.has_left else here.quota
                 elif here.has_left:
                     del self._by_scope[scope]
         return self
 
     def require_room(self, database: Database, rows: Sequence[Columns]) -> None:
-        """Raise `BacklogFull` for the first tenant whose `rows` do not all fit.
+        """Raise `BacklogFull` for the first tenant whose `rows` do not all fit beside its committed runs."""
+        for scope, number in self._counted(rows).items():
+            if self._by_scope[scope].unfinished + number > self._limit(scope):
+                self._refuse(database, scope, rows)
 
-        `RunExists` comes first, because a caller that repeats an enqueue must learn that its runs exist.
-        """
-        if not self._by_scope or _is_exempt.get():
-            return
-        for scope, number in Counter(row.tenant_id or "" for row in rows).items():
-            if (backlog := self._by_scope.get(scope)) is None:
-                continue
-            margin = max(backlog.quota, _SMALLEST_MARGIN) if _has_margin.get() else 0
-            if backlog.unfinished + number > backlog.quota + margin:
-                if used := database.value("used_run_id", {"run_ids": [row.run_id for row in rows]}):
-                    raise RunExists(used)
-                metrics.increment("tenantfair_backlog_refusals_total")
-                raise BacklogFull(scope or None, backlog.quota)
+    def mark(self, database: Database, rows: Sequence[Columns], *, are_inserted: bool = False) -> None:
+        """Show `rows` to other enqueues until the transaction ends, or raise `BacklogFull` beside theirs."""
+        if numbers := self._counted(rows):
+            params = {
+                "scopes": list(numbers),
+                "added": [0 if are_inserted else number for number in numbers.values()],
+                "limits": [self._limit(scope) - self._by_scope[scope].elsewhere for scope in numbers],
+            }
+            if (scope := database.value("mark_backlogs", params)) is not None:
+                self._refuse(database, scope, () if are_inserted else rows)
+
+    def _counted(self, rows: Sequence[Columns]) -> Counter[str]:
+        """Return the number of `rows` of each tenant to which a quota applies."""
+        scopes = (row.tenant_id or "" for row in rows) if self._by_scope and not _is_exempt.get() else ()
+        return Counter(scope for scope in scopes if scope in self._by_scope)
+
+    def _limit(self, scope: str) -> int:
+        quota = self._by_scope[scope].quota
+        return quota + (max(quota, _SMALLEST_MARGIN) if _has_margin.get() else 0)
+
+    def _refuse(self, database: Database, scope: str, rows: Sequence[Columns]) -> NoReturn:
+        # A caller that repeats an enqueue must learn that its runs exist.
+        if rows and (used := database.value("used_run_id", {"run_ids": [row.run_id for row in rows]})):
+            raise RunExists(used)
+        metrics.increment("tenantfair_backlog_refusals_total")
+        raise BacklogFull(scope or None, self._by_scope[scope].quota)
 
     def excess(self, rows: Sequence[Columns]) -> set[UUID]:
         """Return the ids of those `rows` that do not fit if each tenant's are taken in their order."""

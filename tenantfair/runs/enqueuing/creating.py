@@ -124,9 +124,12 @@ def _insert_one(database: Database, columns: Columns) -> Enqueued:
             return unique_keys.insert(database, [columns])[0]
     if enqueued := _try_insert(database, "enqueue_run", columns, unchecked_scope=columns.tenant_id or ""):
         return enqueued
-    backlog.Backlogs.read(database, [columns]).across_moves().require_room(database, [columns])
-    if (enqueued := _try_insert(database, "enqueue_run", columns, unchecked_scope=None)) is None:
-        raise RunExists(columns.run_id)
+    backlogs = backlog.Backlogs.read(database, [columns]).across_moves()
+    backlogs.require_room(database, [columns])
+    with transaction.atomic(using=database.alias):
+        backlogs.mark(database, [columns])
+        if (enqueued := _try_insert(database, "enqueue_run", columns, unchecked_scope=None)) is None:
+            raise RunExists(columns.run_id)
     return enqueued
 
 
@@ -285,7 +288,9 @@ def _copy(database: Database, rows: Sequence[Columns]) -> None:
     connection, statement = database.connection, variant_for(rows, "copy_runs")
     added = statement.count("+")
     found, now = database.one("read_backlogs", backlog.params(rows))
-    backlog.Backlogs(found).across_moves().require_room(database, rows)
+    backlogs = backlog.Backlogs(found).across_moves()
+    backlogs.require_room(database, rows)
+    backlogs.mark(database, rows)
     with connection.cursor() as cursor:
         for first in range(0, len(rows), _COPY_ROWS):
             with connection.wrap_database_errors, cursor.copy(load(statement)) as stream:

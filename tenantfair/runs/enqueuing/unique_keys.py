@@ -144,13 +144,18 @@ def _try_single(database: Database, row: Columns) -> dict[Key | UUID, Enqueued]:
 
     Only one statement writes, so it needs no transaction of its own.
     """
-    with database.savepoint():
-        runs = _try_insert(database, [row], None, unchecked_scope=row.tenant_id or "")
-        for run in runs.values():
-            if run.is_new:
-                wakeups.request(database.alias, due=[row.run_after or row.delay])
-            else:
-                follow_ups.record(database, [row])
+    try:
+        with database.savepoint():
+            runs = _try_insert(database, [row], None, unchecked_scope=row.tenant_id or "")
+            for run in runs.values():
+                if run.is_new:
+                    wakeups.request(database.alias, due=[row.run_after or row.delay])
+                else:
+                    follow_ups.record(database, [row])
+    except IntegrityError as error:
+        if sqlstates.constraint(error) != backlog.CONSTRAINT:
+            raise
+        return {}
     return runs
 
 
@@ -159,7 +164,8 @@ def _insert_all(
 ) -> dict[Key | UUID, Enqueued]:
     runs: dict[Key | UUID, Enqueued] = {}
     with transaction.atomic(using=database.alias):
-        _require_room(database, backlog.Backlogs.read(database, rows).across_moves(), rows)
+        backlogs = backlog.Backlogs.read(database, rows).across_moves()
+        _require_room(database, backlogs, rows)
         now = database.now() if len(rows) > _STATEMENT_ROWS else None
         for start in range(0, len(rows), _STATEMENT_ROWS):
             some = rows[start : start + _STATEMENT_ROWS]
@@ -169,8 +175,10 @@ def _insert_all(
             )
         for start in range(0, len(repeats), _STATEMENT_ROWS):
             follow_ups.record(database, repeats[start : start + _STATEMENT_ROWS])
-        due = {row.run_after or row.delay for row in rows if runs[_identity(row)].is_new}
-        wakeups.request(database.alias, due=due)
+        new = [row for row in rows if runs[_identity(row)].is_new]
+        # A debounced run may be merged with that of an open transaction, and then needs no room.
+        backlogs.mark(database, [row for row in new if not row.debounce_key], are_inserted=True)
+        wakeups.request(database.alias, due={row.run_after or row.delay for row in new})
     return runs
 
 

@@ -65,14 +65,19 @@ DECLARE
     c_xid CONSTANT xid8 := pg_current_xact_id_if_assigned();
     v_note   record;
     v_newest bigint;
+    v_before bigint := 9223372036854775807;
     v_total  bigint := 0;
 BEGIN
     IF c_xid IS NULL THEN
         RETURN 0;
     END IF;
-    FOR v_note IN
-        SELECT place, delta, total FROM tenantfair_pending WHERE xid = c_xid AND scope_key = p_scope_key ORDER BY place DESC
+    -- One at a time, because a FOR loop fetches ten.
     LOOP
+        SELECT place, delta, total INTO v_note FROM tenantfair_pending
+        WHERE xid = c_xid AND scope_key = p_scope_key AND place < v_before
+        ORDER BY place DESC LIMIT 1;
+        EXIT WHEN NOT FOUND;
+        v_before := v_note.place;
         v_total := v_total + coalesce(v_note.total, v_note.delta);
         EXIT WHEN v_note.total IS NOT NULL;
         v_newest := coalesce(v_newest, v_note.place);

@@ -2,7 +2,8 @@
 -- taken is left out; if an open transaction has written the key's run, the statement first waits for that transaction.
 --
 -- Each wait ends after `milliseconds`, unless that is null or the caller's lock_timeout is lower. That setting is back
--- before the triggers and the commit. `unchecked_scope` is as in enqueue_run.
+-- before the triggers and the commit. `unchecked_scope` is as in enqueue_run, but the run is marked after its insert,
+-- because a duplicate needs no room.
 
 WITH previous AS MATERIALIZED (
     SELECT current_setting('lock_timeout') AS lock_timeout, %(milliseconds)s::integer || 'ms' AS bound
@@ -10,6 +11,7 @@ WITH previous AS MATERIALIZED (
 clock AS MATERIALIZED (
     SELECT
         coalesce(%(now)s::timestamptz, statement_timestamp()) AS now,
+        CASE WHEN %(unchecked_scope)s::text IS NOT NULL THEN tenantfair_open_quota(%(unchecked_scope)s, %(default_quota)s) END AS quota,
         CASE WHEN bound IS NOT NULL AND lock_timeout::interval NOT BETWEEN interval '1 ms' AND bound::interval
             THEN set_config('lock_timeout', bound, true)
         END
@@ -51,9 +53,9 @@ inserted AS (
         unnest(%(unique_key)s::text[]),
         unnest(%(debounce_key)s::text[])
     FROM clock
-    WHERE %(unchecked_scope)s::text IS NULL OR tenantfair_has_room(%(unchecked_scope)s, %(default_quota)s)
+    WHERE quota IS DISTINCT FROM 0
     ON CONFLICT (unique_key, scope_key, task_path) WHERE finished_at IS NULL AND unique_key IS NOT NULL DO NOTHING
-    RETURNING run_id, enqueued_at
+    RETURNING run_id, enqueued_at, tenantfair_mark_inserted(%(unchecked_scope)s, (SELECT quota FROM clock))
 )
 -- The aggregates end the insert before the setting is restored.
 SELECT array_agg(run_id), min(enqueued_at), set_config('lock_timeout', (SELECT lock_timeout FROM previous), true)

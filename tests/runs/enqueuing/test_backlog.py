@@ -99,16 +99,6 @@ def test_committed_runs_count_and_a_transaction_commits_after_a_refusal(settings
     assert policy.inspect("acme").unfinished == Run.objects.count() == 2
 
 
-@pytest.mark.django_db(transaction=True)
-def test_overlapping_transactions_neither_wait_nor_fail_for_the_quota(settings):
-    default_quota(settings, 2)
-    runs.enqueue(echo, tenant_id="acme")
-    with transaction.atomic():
-        runs.enqueue(echo, tenant_id="acme")
-        in_django_thread(lambda: runs.enqueue(echo, tenant_id="acme")).result(LONGEST_WAIT_SECONDS)
-    assert (policy.inspect("acme").unfinished, room()) == (3, 0)
-
-
 @pytest.mark.parametrize("key", [None, "key"])
 def test_many_runs_are_refused_together(key):
     policy.configure("acme", max_backlog=2)
@@ -186,11 +176,11 @@ def test_the_check_reads_no_more_in_a_long_transaction(settings, tenant_of):
 
 @pytest.mark.parametrize(("way", "statements"), [("one", 1), ("many", 4), ("keyed", 3)])
 @pytest.mark.parametrize("quota", [None, 5])
-def test_the_check_needs_no_statement_of_its_own(settings, way, statements, quota):
+def test_only_the_mark_of_many_runs_needs_a_statement_of_its_own(settings, way, statements, quota):
     default_quota(settings, quota)
     with CaptureQueriesContext(connection) as captured:
         WAYS[way]("acme")
-    assert len(captured) == statements
+    assert len(captured) == statements + (way == "many" and quota is not None)
 
 
 def test_a_tenant_can_have_a_higher_quota_or_none(settings):

@@ -18,6 +18,7 @@ from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import InvalidOption, InvalidRun, StaleVersion, TenantMoved
 from tenantfair.models import Partition
 from tenantfair.policy.domain import announce, initialize, require_scheduler, validate_version
+from tenantfair.policy.new_tenants import create_apart
 from tenantfair.policy.options import CONFIGURABLE, TenantOptions, options_of, validate_cap
 from tenantfair.policy.queue_caps import require_entries
 from tenantfair.tenants import TenantKey, validate_scope, validate_tenant
@@ -80,6 +81,8 @@ def _write_override(scope_key: str, cap: int | None, expected: int | None, using
     alias, source = _databases_of(scope_key, using)
     partition = Partition.objects.using(alias).filter(scope_key=scope_key)
     versions = partition.values_list("partition_version", flat=True)
+    if cap is not None and not expected:
+        create_apart(Database(alias), [scope_key])
     with _editing(scope_key, {"max_active": cap}, alias, source):
         initialize(alias)
         if cap is not None and not expected:
@@ -219,6 +222,8 @@ def _write_options(
     if isinstance(parent, str) and placement.locate(parent, using) != alias:
         raise InvalidOption("parent", f"{parent!r} is on another database than {scope_key!r}")
     partitions = Partition.objects.using(alias)
+    if not expected:
+        create_apart(Database(alias), [key for key in (scope_key, parent) if isinstance(key, str)])
     while True:
         with suppress(_Regrouped), _editing(scope_key, columns, alias, source):
             require_scheduler(alias)

@@ -42,6 +42,7 @@ from tenantfair.tenants import ALL_TENANTS, AllTenants, TenantKey, Tenantless
 BATCH_SIZE: Final = 1_000
 # The pauses, in seconds, before each further try of the runs that were locked.
 PAUSES: Final = (0.02, 0.1, 0.4)
+_MOST_ROUNDS: Final = 100
 # Staff who are limited to one tenant read its entries, and any other filter might name another tenant.
 _FILTERS_FOR_TENANTS: Final = ("task", "state", "queue", "before")
 
@@ -89,8 +90,9 @@ def cancel_many(
     """Cancel the unfinished runs that match all the given filters, as `cancel()` does.
 
     None means no filter, and at least one filter is required. `before` is a time of enqueuing, or an age.
-    Only the runs that match at the start are changed. Each batch is a transaction of its own, unless the
-    caller has one open. `progress` gets the result so far at the start and after each batch.
+    Only the runs that match at the start are changed, and those that take over their `unique_key`. Each batch
+    is a transaction of its own, unless the caller has one open. `progress` gets the result so far at the
+    start and after each batch.
 
     In a project with tenants, it raises `InvalidTenant` unless `tenant_id` is a tenant, `TENANTLESS` or
     `ALL_TENANTS`, or `task` is bound to a tenant. `ALL_TENANTS` needs another filter beside it.
@@ -164,19 +166,32 @@ def _change_matching(
             note(all_locked(chosen.transition, runs))
             return
         change = partial(change_all, chosen.transition, scope_key=chosen.scope_key, filters=described)
-        so_far[alias] = change(runs, dry_run=dry_run, progress=note)
+        if transition is not CANCEL or dry_run or "unique_key" not in described:
+            so_far[alias] = change(runs, dry_run=dry_run, progress=note)
+            return
 
         def repeat(run_id: UUID) -> None:
             with audit.acting_as_given(actor):
                 change(runs.filter(run_id=run_id))
 
-        if transition is CANCEL and not dry_run and "unique_key" in described:
-            key = stored_key(filters["unique_key"], "unique_key")
-            replacing.note_cancel(database, (key, chosen.scope_key, described.get("task")), repeat)
+        so_far[alias] = _cancel_by_key(change, runs, note)
+        key = stored_key(filters["unique_key"], "unique_key")
+        replacing.note_cancel(database, (key, chosen.scope_key, described.get("task")), repeat)
 
     with audit.acting_as_given(actor):
         databases.on_these(change_on, aliases)
     return _total(so_far.values())
+
+
+def _cancel_by_key(change: Callable[..., BulkResult], runs: QuerySet[Run], progress: Progress) -> BulkResult:
+    """Cancel the runs with a unique key. A transaction that ends one first may have replaced it."""
+    results = [change(runs, progress=progress)]
+    if results[-1].locked and replacing.wait_for(runs.filter(in_states(CANCEL.states))):
+        results.append(change(runs))
+    while results[-1].changed + results[-1].locked < results[-1].matched and len(results) < _MOST_ROUNDS:
+        results.append(change(runs))
+    changed, locked = _total(results).changed, results[-1].locked
+    return BulkResult(matched=changed + locked, changed=changed, locked=locked)
 
 
 def cancel_batches(

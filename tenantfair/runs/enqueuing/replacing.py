@@ -13,9 +13,12 @@ from itertools import product
 from uuid import UUID
 from weakref import WeakValueDictionary
 
-from django.db import transaction
+from django.db import OperationalError, transaction
+from django.db.models import QuerySet
 
-from tenantfair.db import Database
+from tenantfair.conf import get_settings
+from tenantfair.db import Database, sqlstates
+from tenantfair.models import Run
 from tenantfair.runs.new import Columns, Enqueued
 
 
@@ -53,3 +56,18 @@ def makes_way(database: Database, row: Columns, run: Enqueued) -> bool:
         if not run.is_new:
             cancel.repeat(run.run_id)
     return bool(missed) and not run.is_new
+
+
+def wait_for(runs: QuerySet[Run]) -> bool:
+    """Wait for the transactions that have locked `runs`, as for a key. Return whether they have ended."""
+    database = Database(runs.db)
+    try:
+        with database.read_committed():
+            database.execute("set_lock_timeout", [f"{round(get_settings().unique_key_timeout * 1000)}ms"])
+            list(runs.select_for_update(no_key=True, of=("self",)).values_list("pk"))
+            transaction.set_rollback(True, using=database.alias)
+    except OperationalError as error:
+        if sqlstates.sqlstate(error) not in {sqlstates.LOCK_NOT_AVAILABLE, sqlstates.DEADLOCK_DETECTED}:
+            raise
+        return False
+    return True

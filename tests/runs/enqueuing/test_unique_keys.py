@@ -455,6 +455,45 @@ def test_of_two_overlapping_replacements_the_later_one_remains(has_run, filters)
 
 
 @concurrent
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_a_cancel_that_waits_for_a_replacement_cancels_the_run_that_remains(is_committed):
+    replace("old")
+
+    with sessions() as connect, transaction.atomic():
+        replace("new")
+        cancel = in_django_thread(partial(runs.cancel_many, tenant_id="acme", task=invoice, unique_key=7))
+        until_someone_waits_for(connection.connection, connect())
+        transaction.set_rollback(not is_committed)
+
+    assert cancel.result(LONGEST_WAIT_SECONDS) == runs.BulkResult(matched=1, changed=1)
+    assert unfinished_notes() == []
+
+
+@concurrent
+def test_so_does_one_that_has_chosen_the_old_run_just_before_the_commit():
+    def replace_once(result):
+        if not replaced:
+            replaced.append(in_django_thread(partial(replace, "new")).result(LONGEST_WAIT_SECONDS))
+
+    replace("old")
+    replaced = []
+
+    assert runs.cancel_many(tenant_id="acme", unique_key=7, progress=replace_once).changed == 1
+    assert (runs.get(*replaced).state, unfinished_notes()) == ("cancelled", [])
+
+
+@concurrent
+def test_a_cancel_by_key_reports_a_run_that_stays_locked(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"UNIQUE_KEY_TIMEOUT": 0.1}
+    replace("old")
+
+    with transaction.atomic():
+        replace("new")
+        cancel = in_django_thread(partial(runs.cancel_many, tenant_id="acme", unique_key=7))
+        assert cancel.result(LONGEST_WAIT_SECONDS) == runs.BulkResult(matched=1, locked=1)
+
+
+@concurrent
 @pytest.mark.parametrize("end", ["commit", "rollback", "savepoint", "other filter"])
 def test_only_a_cancel_that_is_in_force_and_matches_is_repeated(end):
     def cancel():

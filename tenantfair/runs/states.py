@@ -11,7 +11,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import reduce
 from typing import Any, Final, Literal, cast
 
@@ -265,11 +265,6 @@ _FREED: Final[Mapping[str, Any]] = {
     "poison_reason": None,
 }
 QUEUED: Final[Mapping[str, Any]] = {**_FREED, "status": Run.Status.RUNNING, "wake_at": Now()}
-# Moves the end of a wait past the last attempt, so that a signal no longer counts as too late for it.
-_REOPENED: Final = Case(
-    When(wait_until__lte=F("last_attempted_at"), then=F("last_attempted_at") + timedelta(microseconds=1)),
-    default=F("wait_until"),
-)
 
 CANCEL: Final = Transition(
     "cancel", UNFINISHED, {**_FREED, "status": Run.Status.CANCELLED, "wake_at": None, "finished_at": Now()}
@@ -277,6 +272,6 @@ CANCEL: Final = Transition(
 RETRY: Final = Transition(
     "retry",
     ("poisoned", "failed"),
-    {**QUEUED, "failures": 0, "finished_at": None, "expires_at": None, "wait_until": _REOPENED},
+    {**QUEUED, "failures": 0, "finished_at": None, "expires_at": None},
 )
 RUN_NOW: Final = Transition("run_now", ("scheduled",), {"wake_at": Now()})

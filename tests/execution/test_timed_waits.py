@@ -114,7 +114,7 @@ def test_a_signal_after_a_timeout_is_kept_from_retries(outcome, expected, is_run
     "retry", [runs.retry, lambda _: runs.retry_many(tenant_id=runs.ALL_TENANTS, task=approve)]
 )
 @pytest.mark.parametrize("sent", ["before", "after", None])
-def test_an_operators_retry_sees_a_late_signal(retry, sent):
+def test_a_wait_that_has_timed_out_stays_so_through_an_operators_retry(retry, sent):
     run_id = enqueue()
     runs.finish([runs.Waiting(lease(), delay=NOW)])
     held = lease()
@@ -124,7 +124,7 @@ def test_an_operators_retry_sees_a_late_signal(retry, sent):
     retry(run_id)
     if sent == "after":
         runs.signal(run_id, "yes")
-    assert result_of(run_id) == ("approved" if sent else "timed out")
+    assert result_of(run_id) == "timed out"
 
 
 def test_a_signal_after_a_timeout_reaches_a_task_that_yields():

@@ -53,6 +53,7 @@ from tenantfair.core import payloads
 from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_arguments_fit, takes_keyword
 from tenantfair.core.values import require_listed_queue, supports_priorities, task_priority
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
+from tenantfair.db.transactions import has_broken_transaction
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.quantities import is_integer, shown
 from tenantfair.spelling import unknown_keys
@@ -173,7 +174,6 @@ class TenantFairBackend(BaseTaskBackend):
         from tenantfair import runs
         from tenantfair.execution.results import change, from_view
         from tenantfair.runs.new import NewRun
-        from tenantfair.runs.notifying import hooks
 
         self.validate_task(task)
         result = self._queued(task, list(args), dict(kwargs))
@@ -198,9 +198,7 @@ class TenantFairBackend(BaseTaskBackend):
                 view = runs.get(run_id, tenant_id=runs.ALL_TENANTS, using=self._checked.database)
                 return cast("TaskResult[P, R]", from_view(task, view))
             return result
-        facts = {"run_id": result.id, "task": task.module_path}
-        with run_tenant(None if tenant is TENANTLESS else tenant_text(tenant)):
-            hooks.send(signals.task_enqueued, type(self), lambda: facts, task_result=result)
+        self._announce(result, None if tenant is TENANTLESS else tenant_text(tenant))
         return result
 
     def get_result(self, result_id: str, *, tenant_id: ResultOwner = CURRENT) -> AnyTaskResult:
@@ -289,6 +287,14 @@ class TenantFairBackend(BaseTaskBackend):
 
         return create(new, using=self._checked.database)
 
+    def _announce(self, result: AnyTaskResult, tenant_id: str | None) -> None:
+        """Send `task_enqueued`. A receiver's error is raised: it may have broken the caller's transaction."""
+        from tenantfair.runs.notifying import hooks
+
+        with run_tenant(tenant_id):
+            if hooks.may_call(lambda: {"run_id": result.id, "task": result.task.module_path}):
+                signals.task_enqueued.send(type(self), task_result=result)
+
     def _owner(self, tenant_id: ResultOwner) -> Owner:
         """Return the tenant whose runs a call of `get_result()` finds."""
         from tenantfair.runs.reading.owners import current_owner
@@ -323,13 +329,15 @@ class TenantFairBackend(BaseTaskBackend):
         if at_start is None or self._checked.tenant is None or tenant_connection().tenant is at_start:
             return None
         schema: str = tenant_connection().schema_name
-        with suppress(Exception):  # a callable that was written for requests need not work in a task
+        try:
             answer = self._checked.tenant()
-            if answer == schema:
-                return schema
-            if answer is TENANTLESS and schema == public_schema():
-                return TENANTLESS
-        return None
+        except Exception as error:  # a callable that was written for requests need not work in a task
+            if has_broken_transaction(error):
+                raise
+            return None
+        if answer is TENANTLESS and schema == public_schema():
+            return TENANTLESS
+        return schema if answer == schema else None
 
     def _queued(self, task: Task[P, R], args: list[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
         """Return the result of a run that is not stored yet. Raises `TypeError` as the framework does."""
@@ -337,7 +345,7 @@ class TenantFairBackend(BaseTaskBackend):
             # The framework copies the arguments whole, however large they are.
             payloads.require_bounded(args, what="args")
             payloads.require_bounded(kwargs, what="kwargs")
-            return RunResult(
+            result: AnyTaskResult = RunResult(
                 task=task,
                 id="",
                 status=TaskResultStatus.READY,
@@ -360,6 +368,7 @@ class TenantFairBackend(BaseTaskBackend):
         except ValueError as error:
             # For example, bytes that are not UTF-8.
             raise InvalidPayload(f"the arguments are not JSON: {error}") from error
+        return result
 
 
 def schema_problem() -> str | None:

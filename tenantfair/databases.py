@@ -20,6 +20,7 @@ from django.utils.module_loading import import_string
 from tenantfair.conf import SETTING, get_settings
 from tenantfair.db import Database, sqlstates
 from tenantfair.db.dedicated import reading_within
+from tenantfair.db.transactions import has_broken_transaction
 from tenantfair.exceptions import (
     ConfigurationError,
     DatabasesUnavailable,
@@ -134,7 +135,7 @@ def search(action: Callable[[str], T], using: str | None = None) -> T:
         except RunNotFound as error:
             errors[alias] = error
         except Error as error:
-            if len(candidates) == 1 or not is_unreachable(error):
+            if len(candidates) == 1 or not can_skip(error):
                 raise
             errors[alias], _failed_at[alias] = error, time.monotonic()
         else:
@@ -164,7 +165,7 @@ def on_these(action: Callable[[str], T], chosen: Sequence[str]) -> dict[str, T]:
         try:
             results[alias] = action(alias)
         except Error as error:
-            if len(chosen) == 1 or not is_unreachable(error):
+            if len(chosen) == 1 or not can_skip(error):
                 raise
             errors[alias] = error
     if errors:
@@ -175,19 +176,18 @@ def on_these(action: Callable[[str], T], chosen: Sequence[str]) -> dict[str, T]:
 def ask(alias: str, read: Callable[[], T]) -> T | None:
     """Return what `read` finds on a database that the call can do without; None after an error or a timeout.
 
-    An error that has ended the caller's transaction on that database is raised.
+    An error that has ended a transaction of the caller's is raised.
     """
     began = time.monotonic()
     if began < _silent_until.get(alias, 0.0):
         return None
     connection = connections[alias]
     was_idle = connection.connection is not None and connection.autocommit
-    was_broken = connection.needs_rollback
     try:
         with reading_within(_WAIT_SECONDS, alias):
             return read()
     except (Error, AssertionError) as error:  # the latter is from a test case that does not allow this alias
-        if connection.needs_rollback and not was_broken:
+        if has_broken_transaction(error):
             raise
         if time.monotonic() - began >= _WAIT_SECONDS - 1:
             _silent_until[alias] = time.monotonic() + _SKIP_SECONDS
@@ -196,6 +196,11 @@ def ask(alias: str, read: Callable[[], T]) -> T | None:
             connection.close()
             return ask(alias, read)
         return None
+
+
+def can_skip(error: BaseException) -> bool:
+    """Return whether a call may go on without the database that has raised `error`."""
+    return is_unreachable(error) and not has_broken_transaction(error)
 
 
 def is_unreachable(error: BaseException) -> bool:

@@ -19,6 +19,7 @@ from django.utils.module_loading import import_string
 from tenantfair import commit_callbacks
 from tenantfair.conf import SETTING, get_settings
 from tenantfair.db.other_connections import on_other_connections
+from tenantfair.db.transactions import has_broken_transaction
 from tenantfair.exceptions import ConfigurationError, InvalidTenant
 from tenantfair.tenants import RequestSource, chosen_tenant, tenant_from, tenant_text, validate_tenant
 
@@ -108,7 +109,9 @@ class _RequestTenant(RequestSource):
         _, auth = self._credentials()
         try:
             self()
-        except Exception:  # a refused user may sign out
+        except Exception as error:  # a refused user may sign out
+            if has_broken_transaction(error):
+                raise
             self._last = object(), auth, None
         self._auth_at_logout = auth
 
@@ -147,6 +150,8 @@ class _RequestTenant(RequestSource):
         except SynchronousOnlyOperation:
             raise
         except Exception as error:  # the project's function may refuse with any error
+            if has_broken_transaction(error):
+                raise
             # Neither answer is kept, because the next call may succeed.
             if self._keeps_first_answer(user, auth):
                 self.refusal = None
@@ -193,7 +198,9 @@ class _RequestTenant(RequestSource):
                 return (_valid(self._tenant_of(request)) or self._outer) != first
         except SynchronousOnlyOperation:
             raise
-        except Exception:  # it now fails for the first credentials too
+        except Exception as error:  # it now fails for the first credentials too
+            if has_broken_transaction(error):
+                raise
             return True
 
 

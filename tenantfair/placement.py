@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from tenantfair import databases
 from tenantfair.db import Database
+from tenantfair.db.transactions import has_broken_transaction
 
 
 class Record(NamedTuple):
@@ -54,7 +55,9 @@ def is_mapped(scope_key: str, alias: str) -> bool:
     """Return whether the map names `alias`. If not, the caller has overridden the map with `using`."""
     try:
         return databases.for_tenant(scope_key) == alias
-    except Exception:  # the host's map need not know a tenant that is placed with `using`
+    except Exception as error:  # the host's map need not know a tenant that is placed with `using`
+        if has_broken_transaction(error):
+            raise
         return False
 
 

@@ -39,7 +39,7 @@ def mode_none() -> Any:
 
 
 def tenant_of(result: Any) -> str | None:
-    return runs.get(result.id).tenant_id
+    return runs.get(result.id, tenant_id=runs.ALL_TENANTS).tenant_id
 
 
 # What OPTIONS["tenant"] names in these tests.

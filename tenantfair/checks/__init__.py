@@ -30,7 +30,7 @@ from tenantfair.core.values import queue_problem
 from tenantfair.databases import load_map
 from tenantfair.db import Database, internals
 from tenantfair.db.integrations import cached_by_cacheops
-from tenantfair.db.tenant_schemas import in_public_schema
+from tenantfair.db.tenant_schemas import in_public_schema, version_problem
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.immediate import ImmediateBackend
 from tenantfair.models import Run
@@ -184,12 +184,14 @@ def _router_messages(alias: str) -> Iterator[CheckMessage]:
 
 
 def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """Check that an entry of TASKS uses tenantfair, enters schemas, and has the queues (W001, E013, W006)."""
+    """Check that TASKS uses tenantfair, can enter schemas, and has the queues (W001, E013, E014, W006)."""
     settings = _settings()
     if not any(_our_entries()) and not (settings and settings.frameworks):
         return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
     if settings is None:
         return []
+    if problem := version_problem():
+        return [_error("tenantfair.E014", problem)]
     if problem := schema_problem():
         return [_error("tenantfair.E013", problem)]
     names = [*settings.queue_caps, *settings.queue_limits, *settings.queue_turns, *settings.queue_max_wait]

@@ -81,6 +81,11 @@ CHECKS: Final = {
             USE_SCHEMAS,
         ),
         Check(
+            "tenantfair.E014",
+            "django-tenants is so old that one thread's schema can reach another.",
+            "Upgrade django-tenants.",
+        ),
+        Check(
             "tenantfair.W001",
             "No entry of TASKS uses tenantfair, so task.enqueue() does not reach it.",
             'Add to settings: TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}.',

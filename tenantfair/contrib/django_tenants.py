@@ -21,10 +21,12 @@ from django.db.models.signals import pre_save
 from django_tenants.utils import get_tenant_model
 
 from tenantfair.backend import TenantFairBackend
-from tenantfair.compat import InvalidTaskBackend
+from tenantfair.compat import AnyTaskResult, InvalidTaskBackend, signals
+from tenantfair.db.internals import has_project_receivers
 from tenantfair.db.tenant_schemas import (
     followed_by_loops,
     is_tenant_app,
+    named_schema,
     public_schema,
     schema_restored,
     tenant_connection,
@@ -38,7 +40,7 @@ __all__ = ["DjangoTenantsBackend", "current"]
 
 def current() -> str | Tenantless:
     """Return the connection's schema as a tenant id; the public schema is the tenantless scope."""
-    schema: str = _connection().schema_name
+    schema = named_schema(_connection())
     return TENANTLESS if schema == public_schema() else schema
 
 
@@ -57,15 +59,27 @@ class DjangoTenantsBackend(TenantFairBackend):
         connection = _connection()
         # A worker is always watching. With this, the schema reaches the threads of a cancel's receivers too.
         with schema_restored(), leftovers.watching(), followed_by_loops(connection):
-            connection.set_schema_to_public()
-            if tenant_id is not None and tenant_id != public_schema():
-                _enter(connection, tenant_id)
+            _enter(connection, tenant_id or public_schema())
             yield
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Add E102: django-tenants is set up, and tenantfair is one of its shared apps only."""
         errors = [checks.Error(problem, obj=self.alias, id="tenantfair.E102") for problem in self._problems()]
         return [*super().check(**kwargs), *errors]
+
+    def _announce(self, result: AnyTaskResult, tenant_id: str | None) -> None:
+        """Send `task_enqueued` in the run's schema. Entering it takes a query, which logging doesn't need."""
+        from tenantfair.runs.notifying import hooks  # noqa: PLC0415 - it needs the models, unlike @task
+
+        schema = tenant_id or public_schema()
+        with schema_restored() as connection:
+            if schema != connection.schema_name and has_project_receivers(signals.task_enqueued, type(self)):
+                try:
+                    _enter(connection, schema)
+                except (InvalidTenant, SchemaNotReady):
+                    hooks.log_skipped({"run_id": result.id, "task": result.task.module_path})
+                    return
+            super()._announce(result, tenant_id)
 
     def _problems(self) -> Iterator[str]:
         if tenant_connection() is None:
@@ -77,24 +91,26 @@ class DjangoTenantsBackend(TenantFairBackend):
 
 
 def guard_used_names() -> None:
-    """Keep a new customer from inheriting the runs and periodic tasks that its schema name still has."""
+    """Keep a customer from taking a schema name that still has runs or periodic tasks."""
     for model in apps.get_models():
         if issubclass(model, get_tenant_model()):  # a proxy sends the signal under its own name
             pre_save.connect(_refuse_used_name, sender=model)
 
 
-def _refuse_used_name(instance: Any, raw: bool, **_: Any) -> None:
+def _refuse_used_name(instance: Any, raw: bool, using: str, **_: Any) -> None:
     from tenantfair import databases, schema  # noqa: PLC0415 - they need the models, unlike @task
     from tenantfair.runs.actions.removal import has_work  # noqa: PLC0415
 
-    if raw or not instance._state.adding or (name := instance.schema_name) == public_schema():
+    if raw or (name := instance.schema_name) == public_schema():
+        return
+    if type(instance)._base_manager.using(using).filter(pk=instance.pk, schema_name=name).exists():
         return
     shared = databases.aliases()
     for alias in dict.fromkeys([*shared, *map(str, databases.backends_aliases().values())]):
         if schema.has_tables(alias) and has_work(name, alias):
             using = "" if alias in shared else f", using={alias!r}"
             raise ValidationError(
-                f"The schema name {name!r} still has runs or periodic tasks, which a new tenant would"
+                f"The schema name {name!r} still has runs or periodic tasks, which this tenant would"
                 f" inherit. Call runs.remove_tenant({name!r}{using}) first."
             )
 
@@ -114,6 +130,9 @@ def _enter(connection: Any, schema: str) -> None:
     PostgreSQL skips what is missing on the search path, and django-tenants commits a tenant's row before it
     creates and migrates the schema. A later migration can also reach `public` first.
     """
+    connection.set_schema_to_public()
+    if schema == public_schema():
+        return
     models, tables = _tenant_models(connection.alias)
     borrowed = RawSQL(statement("borrowed_tables"), [tables, schema, schema])  # noqa: S611 - our file
     tenants = get_tenant_model()._base_manager.using(connection.alias).annotate(tenantfair_borrowed=borrowed)

@@ -13,20 +13,17 @@ from contextvars import Context
 from functools import partial
 from io import StringIO
 from pkgutil import resolve_name
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import psycopg
 from asgiref import sync
-from django.apps import apps
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.dispatch import Signal
 from psycopg.adapt import AdaptersMap
 
-from tenantfair.compat import TaskResult
+from tenantfair.compat import TaskResult, signals
 from tenantfair.db import content_types
-
-BLOCK: Final = "django_tenants.models.TenantMixin"
-DECORATORS: Final = ("django_tenants.utils.schema_context", "django_tenants.utils.tenant_context")
 
 
 class Use(NamedTuple):
@@ -49,9 +46,6 @@ def _used() -> Iterator[Use]:
     )
     if content_types.are_per_schema():
         yield Use(content_types.MANAGER, "_cache", lambda kind: kind())
-    if apps.is_installed("django_tenants"):
-        yield Use(BLOCK, "_previous_tenant")
-        yield from (Use(decorator, "_recreate_cm") for decorator in DECORATORS)
     yield Use("django.db.utils.ConnectionHandler", "create_connection")
     yield Use("django.core.management.base.OutputWrapper", "_out", lambda kind: kind(StringIO()))
     yield Use(
@@ -114,6 +108,12 @@ def last_commit_hook(connection: BaseDatabaseWrapper) -> tuple[Any, bool]:
         return (hook, savepoints == current) if savepoints <= current else (None, False)
     except (AttributeError, LookupError, TypeError, ValueError):
         return None, False
+
+
+def has_project_receivers(signal: Signal, sender: object) -> bool:
+    """Return whether a signal of the task framework has other receivers than its own, which only log."""
+    groups: Any = signal._live_receivers(sender)
+    return any(getattr(each, "__module__", "") != signals.__name__ for group in groups for each in group)
 
 
 def discard_pool(connection: Any, wait_seconds: float = 0) -> None:

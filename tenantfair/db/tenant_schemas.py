@@ -5,15 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
+from importlib import metadata
 from typing import Any, Final, ParamSpec, TypeVar
 
 from django.apps import apps
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
+from django.utils.version import get_version_tuple
+
+from tenantfair.exceptions import InvalidTenant
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
+# In earlier versions, all threads share the schema to which a block or a decorator returns.
+OLDEST_VERSION: Final = "4.1.3"
 # The connection in whose schema the event loops of this context begin. Django gives each loop its own.
 followed: Final = ContextVar[Any]("tenantfair_followed_connection", default=None)
 
@@ -21,6 +27,14 @@ followed: Final = ContextVar[Any]("tenantfair_followed_connection", default=None
 def public_schema() -> str:
     """Return the name of the schema that holds the shared apps."""
     return getattr(settings, "PUBLIC_SCHEMA_NAME", "public")
+
+
+def version_problem() -> str | None:
+    """Return a sentence if the project uses a django-tenants that is too old."""
+    installed = metadata.version("django-tenants") if apps.is_installed("django_tenants") else OLDEST_VERSION
+    if get_version_tuple(installed) < get_version_tuple(OLDEST_VERSION):
+        return f"tenantfair needs django-tenants {OLDEST_VERSION} or newer, and {installed} is installed"
+    return None
 
 
 def tenant_connection() -> Any:
@@ -70,10 +84,53 @@ def with_current_schema(function: Callable[P, T]) -> Callable[P, T]:
 
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
         with schema_restored() as connection, followed_by_loops(connection):
-            connection.set_tenant(tenant, include_public)
+            inherit(connection, tenant, include_public)
             return function(*args, **kwargs)
 
     return call
+
+
+def without_schema(function: Callable[P, T]) -> Callable[P, T]:
+    """Return a function whose queries raise `InvalidTenant` until it names a schema."""
+
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        with schema_restored() as connection, followed_by_loops(connection):
+            connection.set_schema_to_public()
+            # On the tenant object, which blocks restore, and which loops and jobs inherit.
+            connection.tenant.tenantfair_is_unnamed = True
+            inherit(connection, connection.tenant, include_public=True)
+            return function(*args, **kwargs)
+
+    return call
+
+
+def inherit(connection: Any, tenant: object, include_public: bool) -> None:
+    """Put a connection into the schema of `tenant`, which may stand for none."""
+    connection.set_tenant(tenant, include_public)
+    if is_unnamed(connection) and _refuse_unnamed not in connection.execute_wrappers:
+        # First, because `execute_wrapper()` removes the last one.
+        connection.execute_wrappers.insert(0, _refuse_unnamed)
+
+
+def is_unnamed(connection: Any) -> bool:
+    """Return whether the connection's thread has yet to name a schema."""
+    return hasattr(connection.tenant, "tenantfair_is_unnamed")
+
+
+def named_schema(connection: Any) -> str:
+    """Return the connection's schema, or raise `InvalidTenant` if its thread has yet to name one."""
+    if is_unnamed(connection):
+        raise InvalidTenant(
+            "this thread has no schema: name one with schema_context(), or let the task submit the work to"
+            " a ThreadPoolExecutor"
+        )
+    schema: str = connection.schema_name
+    return schema
+
+
+def _refuse_unnamed(execute: Callable[..., T], sql: str, params: Any, many: bool, context: Any) -> T:
+    named_schema(context["connection"])
+    return execute(sql, params, many, context)
 
 
 @contextmanager

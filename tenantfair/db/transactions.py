@@ -1,4 +1,4 @@
-"""Commits transactions on several databases one after another, and keeps a test's transaction usable."""
+"""Commits transactions on several databases one after another, and keeps errors from undoing the caller's."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from contextlib import ExitStack, contextmanager
 
 from django.db import Error, InterfaceError, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from psycopg.errors import InFailedSqlTransaction
 from psycopg.pq import TransactionStatus
 
 from tenantfair.db import sqlstates
 from tenantfair.db.database import Database
 from tenantfair.db.queries import is_busy
+from tenantfair.own_connections import own_connections
 
 
 class Transactions:
@@ -57,14 +59,36 @@ def kept_usable(connection: BaseDatabaseWrapper) -> Iterator[None]:
     yield
     if savepoint is None:
         return
-    if connection.needs_rollback or (
-        connection.vendor == "postgresql"
-        and connection.connection.info.transaction_status == TransactionStatus.INERROR
-    ):
+    if _is_broken(connection):
         connection.set_rollback(False)
         connection.savepoint_rollback(savepoint)
     else:
         connection.savepoint_commit(savepoint)
+
+
+@contextmanager
+def all_kept_usable() -> Iterator[None]:
+    """Do that for each open transaction of this thread, around a block that swallows errors."""
+    with ExitStack() as stack:
+        for connection in own_connections():
+            if connection.in_atomic_block and not _is_broken(connection):
+                stack.enter_context(kept_usable(connection))
+        yield
+
+
+def has_broken_transaction(error: BaseException) -> bool:
+    """Return whether `error` must not be swallowed, because an atomic block would then roll back silently."""
+    was_broken = isinstance(error, transaction.TransactionManagementError) or isinstance(
+        error.__cause__, InFailedSqlTransaction
+    )
+    return not was_broken and any(each.in_atomic_block and _is_broken(each) for each in own_connections())
+
+
+def _is_broken(connection: BaseDatabaseWrapper) -> bool:
+    return connection.needs_rollback or (
+        connection.vendor == "postgresql"
+        and connection.connection.info.transaction_status == TransactionStatus.INERROR
+    )
 
 
 def in_transaction(connection: BaseDatabaseWrapper) -> bool:

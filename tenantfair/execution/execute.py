@@ -11,7 +11,7 @@ import os
 import sys
 import time
 from collections.abc import Awaitable, Callable, Generator
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from contextvars import Context
 from dataclasses import replace
 from datetime import timedelta
@@ -28,6 +28,7 @@ from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, tas
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
+from tenantfair.db.transactions import all_kept_usable
 from tenantfair.exceptions import SchemaNotReady, TaskTimeout
 from tenantfair.execution.context import (
     Attempt,
@@ -461,15 +462,19 @@ class _Execution:
         with already_reported(logger, safe_error):
             self._send(signals.task_finished)
         if (framework := frameworks.owner(lease.task_path)) is not None:
-            with hooks.reporting(self._hook_facts, BaseException):
+            with self._keeping_writes(), hooks.reporting(self._hook_facts, BaseException):
                 framework.on_failure(RunContext(task_result=self.result, running=self.attempt), safe_error)
 
     def _send(self, signal: Signal) -> None:
         """Send the signal unless the lease is known to be lost. No receiver can make the run fail."""
         if self.attempt.monitor.lost.is_set():
             return
-        with hooks.reporting(self._hook_facts, BaseException):
+        with self._keeping_writes(), hooks.reporting(self._hook_facts, BaseException):
             hooks.send(signal, type(self.backend), self._hook_facts, task_result=self.result)
+
+    def _keeping_writes(self) -> AbstractContextManager[None]:
+        """Keep a receiver's error from undoing a transaction that the backend's context has opened."""
+        return all_kept_usable() if getattr(self.backend, "_needs_thread", False) else nullcontext()
 
     def _hook_facts(self) -> dict[str, Any]:
         return about("receiver_left", self.attempt.lease, self.worker_id)

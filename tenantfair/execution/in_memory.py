@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections import deque
-from contextlib import ExitStack
 from contextvars import ContextVar
 from copy import deepcopy
 from dataclasses import dataclass
@@ -19,14 +18,13 @@ from tenantfair.compat import AnyTask, AnyTaskResult, TaskResultStatus
 from tenantfair.core import payloads
 from tenantfair.core.task_options import options_of
 from tenantfair.db import scopes
-from tenantfair.db.transactions import kept_usable
+from tenantfair.db.transactions import all_kept_usable
 from tenantfair.execution import ctrl_c
 from tenantfair.execution.context import Attempt, LeaseMonitor
 from tenantfair.execution.ended import Ended, EndState, stored_end
 from tenantfair.execution.execute import Steps
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.results import change, from_lease, task_errors
-from tenantfair.own_connections import own_connections
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Outcome, Retry, Snoozed, Waiting, Yielded
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.runs.outcomes import outcome_name
@@ -156,10 +154,7 @@ def _execute(run: _Run, due: deque[_Run]) -> Outcome:
     run.lease = run.lease._replace(claimed_at=timezone.now(), worker_ids=starts)
     steps = Steps(_Attempt(run), _WORKER_ID, SharedCaches())
     steps.context.run(_following.set, due)
-    with scopes.restored(), callbacks_of_run(run.lease.tenant_id), ExitStack() as stack:
-        for connection in own_connections():
-            if connection.in_atomic_block:
-                stack.enter_context(kept_usable(connection))
+    with scopes.restored(), callbacks_of_run(run.lease.tenant_id), all_kept_usable():
         return steps.take_all()
 
 

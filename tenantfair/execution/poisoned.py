@@ -14,6 +14,7 @@ from tenantfair.compat import signals, task_backends
 from tenantfair.core.errors import error_record
 from tenantfair.db import scopes
 from tenantfair.db.tenant_schemas import schema_restored
+from tenantfair.db.transactions import all_kept_usable
 from tenantfair.exceptions import RunNotFound, RunPoisoned
 from tenantfair.execution.resolve import UnknownTask, resolve
 from tenantfair.execution.results import change, from_view, task_errors
@@ -44,7 +45,7 @@ def report_poisoned(logger: logging.Logger, run: Poisoned, worker_id: str | None
         return about("receiver_left", run, worker_id)
 
     # The other runs of the same claim or reap must still be reported.
-    with hooks.reporting(facts, log=logger), run_tenant(run.tenant_id):
+    with all_kept_usable(), hooks.reporting(facts, log=logger), run_tenant(run.tenant_id):
         if (framework := frameworks.owner(run.task_path)) is not None:
             framework.on_poisoned(run.run_id, using)
 
@@ -57,7 +58,8 @@ def report_poisoned(logger: logging.Logger, run: Poisoned, worker_id: str | None
             else:
                 Context().run(finish)
 
-    announcing.caller.get()(send)
+    with all_kept_usable():
+        announcing.caller.get()(send)
 
 
 def _send_finished(logger: logging.Logger, run: runs.RunView, error: RunPoisoned, facts: hooks.Facts) -> None:

@@ -19,6 +19,7 @@ from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import LEAVE_FIFO, LeaseRecovery, Share, get_settings
 from tenantfair.core.task_paths import stored_paths, task_paths
 from tenantfair.db import Database, wakeups
+from tenantfair.db.transactions import all_kept_usable
 from tenantfair.exceptions import (
     InactiveEngine,
     InvalidOption,
@@ -311,9 +312,11 @@ def announce(
     sender: type[models.Model], *, using: str, scope_key: str | None, cap: int | None, version: int
 ) -> None:
     """Send `cap_changed` and wake idle workers after the commit, or at once outside a transaction."""
-    send = partial(
-        cap_changed.send_robust, sender=sender, using=using, scope_key=scope_key, cap=cap, version=version
-    )
+
+    @all_kept_usable()  # the caller may still have a transaction on another database
+    def send() -> None:
+        cap_changed.send_robust(sender=sender, using=using, scope_key=scope_key, cap=cap, version=version)
+
     transaction.on_commit(send, using=using)
     wakeups.request(using)
 

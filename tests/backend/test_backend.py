@@ -454,13 +454,14 @@ class TestEnqueuedSignal:
 
         assert told == []
 
-    def test_a_receiver_that_raises_does_not_take_the_id_from_the_caller(self) -> None:
+    def test_a_receivers_error_reaches_the_caller_whose_transaction_it_has_broken(self) -> None:
         def receiver(**kwargs: Any) -> None:
-            raise ValueError("no")
+            Run.objects.create(task_path="x", tenant_id="")
 
         signals.task_enqueued.connect(receiver)
         try:
-            assert Run.objects.filter(run_id=tasks.add.enqueue(1).id).exists()
+            with pytest.raises(IntegrityError), transaction.atomic():
+                tasks.add.enqueue(1)
         finally:
             signals.task_enqueued.disconnect(receiver)
 

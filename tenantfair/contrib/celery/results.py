@@ -133,7 +133,7 @@ def read_own(task_ids: Collection[str], home: str | None) -> dict[str, Found]:
             databases.search(read_on, database())
     except Error as error:
         home = home or databases.for_tenant(Preparation().tenant(default_tenant()), database())
-        if not (databases.is_unreachable(error) and home in answered):
+        if not (databases.can_skip(error) and home in answered):
             raise
         missing = Found(is_in_doubt=True)
     return {

@@ -33,7 +33,6 @@ from tenantfair.execution.leftovers import owners, processes, schemas, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
 from tenantfair.execution.sessions.task import running
 from tenantfair.runs.attempts.progress import current_meter, with_current_meter
-from tenantfair.tenants import run_scope
 
 # The position of `env` among the arguments of `Popen`.
 _ENV_POSITION: Final = 10
@@ -185,12 +184,11 @@ def watching() -> Iterator[None]:
 
 @contextmanager
 def keeping_schema() -> Iterator[None]:
-    """Keep a task's threads, event loops and blocks in its schema, if the project uses django-tenants."""
+    """Keep a task's jobs and event loops in its schema, if the project uses django-tenants."""
     if (connection := tenant_connection()) is None:
         yield
         return
-    schemas.separate_blocks()
-    with _hooks, followed_by_loops(connection), schemas.lent_by(current_meter() if run_scope() else None):
+    with _hooks, followed_by_loops(connection):
         yield
 
 

@@ -177,7 +177,7 @@ def databases_with_runs(scope_key: str) -> list[str]:
     try:
         aliases = records.linked(scope_key, mapped)
     except Error as error:
-        if not databases.is_unreachable(error):
+        if not databases.can_skip(error):
             raise
         return [mapped]
     if len(aliases) > 1:

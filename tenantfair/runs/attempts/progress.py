@@ -86,6 +86,11 @@ def current_meter() -> Meter | None:
     return meter if meter is not None and meter.claim_token is not None else None
 
 
+def has_attempt_ended() -> bool:
+    """Return whether the caller has outlasted the attempt for which it worked."""
+    return _current.get() is not None and current_meter() is None
+
+
 def with_current_meter(function: Callable[P, T]) -> Callable[P, T]:
     """Return a function that has the caller's `current_meter()` in whichever thread it is called."""
     meter = _current.get()

@@ -15,6 +15,7 @@ from tenantfair.compat import task_backends
 from tenantfair.core.errors import bounded
 from tenantfair.db import scopes
 from tenantfair.db.tenant_schemas import tenant_connection
+from tenantfair.db.transactions import all_kept_usable
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.tenants import TENANTLESS, run_tenant, tenant_from, tenant_text
 
@@ -64,11 +65,15 @@ def note_failed_context() -> None:
 def may_call(facts: Facts = dict) -> bool:
     """Return whether receivers and hooks may be called. If they would work in another schema, log that."""
     if _lacks_schema.get():
-        extra = {"event": "receivers_skipped", **facts()}
-        message = "The schema of %s cannot be entered, so its receivers and hooks are not called"
-        subject = f"run {extra['run_id']}" if "run_id" in extra else "a run"
-        log_safely(logger, logging.WARNING, message, subject, extra=extra)
+        log_skipped(facts())
     return not _lacks_schema.get()
+
+
+def log_skipped(facts: Mapping[str, Any]) -> None:
+    """Log that receivers and hooks are not called, because they would work in another schema."""
+    message = "The schema of %s cannot be entered, so its receivers and hooks are not called"
+    subject = f"run {facts['run_id']}" if "run_id" in facts else "a run"
+    log_safely(logger, logging.WARNING, message, subject, extra={"event": "receivers_skipped", **facts})
 
 
 def send(signal: Signal, sender: object, facts: Facts = dict, /, **arguments: Any) -> None:
@@ -109,18 +114,20 @@ def working_for(tenant_id: str | None, backend_alias: str, *, has_caller: bool =
 
 
 def keeping_scope(owners: Iterable[tuple[str | None, str]], function: Callable[[], object]) -> None:
-    """Call a function that is `working_for()` these tenants and backends, and keep the caller's own scope."""
+    """Call a function that is `working_for()` these owners, and keep the caller's own scope and writes."""
 
     def in_thread() -> None:
         _is_new_thread.set(True)
         function()
 
-    if not _is_new_thread.get() and any(
-        has_projects_context(alias) and not _is_callers(tenant_id, alias) for tenant_id, alias in owners
-    ):
-        scopes.call_in_thread(in_thread)
-    else:
-        function()
+    # The runs may be on another database than a transaction that the caller still has open.
+    with all_kept_usable():
+        if not _is_new_thread.get() and any(
+            has_projects_context(alias) and not _is_callers(tenant_id, alias) for tenant_id, alias in owners
+        ):
+            scopes.call_in_thread(in_thread)
+        else:
+            function()
 
 
 def has_projects_context(backend_alias: str) -> bool:

@@ -9,6 +9,7 @@ from django.db.models import Q
 
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, task_backends
 from tenantfair.conf import get_settings
+from tenantfair.exceptions import InvalidTenant
 from tenantfair.runs.outcomes import UNSET, Unset
 from tenantfair.tenants import (
     ALL_TENANTS,
@@ -49,7 +50,7 @@ def current_owner(alias: str = DEFAULT_TASK_BACKEND_ALIAS) -> TenantKey | AllTen
     backends = (task_backends[each] for each in sorted(task_backends, key=lambda each: each != alias))
     try:
         found = next(each.default_tenant for each in backends if hasattr(each, "default_tenant"))()
-    except DatabaseError:
+    except (DatabaseError, InvalidTenant):
         raise
     except Exception:  # there is no such backend, or the project's function works only in a request
         found = current_tenant()

@@ -15,10 +15,9 @@ from functools import partial
 from typing import Any, Final
 
 from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, sync_to_async
-from django.dispatch import Signal
 
 from tenantfair.compat import signals, task_backends
-from tenantfair.db.internals import adopt_locals
+from tenantfair.db.internals import adopt_locals, has_project_receivers
 from tenantfair.execution.context import Attempt, AttemptEnded
 from tenantfair.execution.execute import Call, Steps
 from tenantfair.execution.leftovers import attempts, owners, processes
@@ -91,7 +90,7 @@ class LoopAttempt:
             self._backend = task_backends[held.lease.backend]
         # A backend of another package may have the same methods.
         self._needs_thread = getattr(self._backend, "_needs_thread", True)
-        if self._needs_thread or self._has_receivers(signals.task_started):
+        if self._needs_thread or has_project_receivers(signals.task_started, type(self._backend)):
             try:
                 self._companion.run(self._begin_in_thread)
             except RuntimeError:  # the system has no thread
@@ -160,7 +159,7 @@ class LoopAttempt:
             or self._held.harm
             or self._companion.has_thread
             or processes.started_by(self._owner)
-            or self._has_receivers(signals.task_finished)
+            or has_project_receivers(signals.task_finished, type(self._backend))
         )
         if not is_plain:
             with suppress(RuntimeError):  # the system has no thread
@@ -199,11 +198,6 @@ class LoopAttempt:
         finally:
             del self._steps  # it leads back here, and a cycle would wait for the garbage collector
             self._on_end(self)
-
-    def _has_receivers(self, signal: Signal) -> bool:
-        """Return whether `signal` has other receivers than the framework's own, which only log."""
-        groups: Any = signal._live_receivers(type(self._backend))
-        return any(getattr(each, "__module__", "") != signals.__name__ for group in groups for each in group)
 
     def _excuses(self, error: BaseException) -> bool:
         """Also excuse a timeout of the task's own, as of an HTTP client, if another has blocked the loop."""

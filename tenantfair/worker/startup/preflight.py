@@ -18,6 +18,7 @@ from tenantfair.conf import LEAVE_FIFO
 from tenantfair.core.values import queue_problem
 from tenantfair.db import Database, internals
 from tenantfair.db.other_connections import pooled_aliases
+from tenantfair.db.tenant_schemas import version_problem
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution.sessions import pools
 from tenantfair.monitoring.findings.connections import WorkerSize, shortage
@@ -86,7 +87,9 @@ def check_interpreter() -> None:
 
 
 def check_schemas() -> None:
-    """Raise `ConfigurationError` if tasks would ignore the schemas of django-tenants."""
+    """Raise `ConfigurationError` if tasks would ignore or mix the schemas of django-tenants."""
+    if problem := version_problem():
+        raise ConfigurationError(problem)
     if problem := schema_problem():
         raise ConfigurationError(f"{problem}. {USE_SCHEMAS}")
 

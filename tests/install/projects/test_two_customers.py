@@ -17,6 +17,7 @@ SCENES = {
     "sent_from_own_loop": "own",
     "in_a_thread": "own",
     "in_a_threads_loop": "own",
+    "in_a_job": "own",
     "in_a_thread_that_outlives_it": "own",
     "in_a_loop_that_outlives_it": "own",
     "on_commit_of_a_block": "other",
@@ -28,6 +29,8 @@ SCENES = {
     "celery_by_a_block": "own",
     "celery_in_own_loop": "own",
     "celery_from_an_async_view": "own",
+    "by_anothers_id": "own",
+    "receivers_of_an_enqueue": "other",
     "receivers_of_a_failure": "own",
     "receivers_of_a_cancel": "other",
     "receivers_of_a_deleted_customer": None,
@@ -56,6 +59,12 @@ FILES = {
         from settings import *
         TASKS["second"] = {"BACKEND": "tenantfair.backend.TenantFairBackend"}
     """,
+    "too_old.py": """
+        from settings import *
+        from importlib import metadata
+        real = metadata.version
+        metadata.version = lambda name: "4.0.1" if name == "django-tenants" else real(name)
+    """,
     "only_celery.py": """
         from settings import *
         from celery import Celery
@@ -79,6 +88,7 @@ FILES = {
     """,
     "jobs.py": """
         import asyncio, os, threading, time
+        from concurrent.futures import ThreadPoolExecutor
         from functools import partial
         from pathlib import Path
         from unittest.mock import patch
@@ -89,8 +99,8 @@ FILES = {
         from customers.models import Customer
         from notes.models import Note
         from tenantfair import runs, task
-        from tenantfair.compat import InvalidTask, signals
-        from tenantfair.exceptions import BatchNotFound, InvalidTenant
+        from tenantfair.compat import InvalidTask, TaskResultDoesNotExist, signals
+        from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
         from tenantfair.models import Batch
         from tenantfair.signals import runs_cancelled
         from tenantfair.tenants import tenant
@@ -122,8 +132,10 @@ FILES = {
             raise AssertionError("it was not refused")
 
         def in_thread(function, *args):
-            (thread := threading.Thread(target=function, args=args)).start()
+            done = []
+            (thread := threading.Thread(target=lambda: done.append(function(*args)))).start()
             thread.join()
+            assert done, "the thread has failed"
 
         def write(text):
             Note.objects.create(text=text)
@@ -197,11 +209,26 @@ FILES = {
             asyncio.run(send())
 
         def in_a_thread(text, me):
-            in_thread(write, text)
-            in_thread(in_thread, write, text)
+            def work():
+                refused(InvalidTenant, write, "unnamed")
+                refused((InvalidTask, InvalidTenant), later.enqueue, "unnamed")
+                refused(InvalidTenant, in_a_job, "unnamed", me)
+                in_thread(refused, InvalidTenant, write, "unnamed")
+                with schema_context(me):
+                    in_thread(refused, InvalidTenant, write, "unnamed")
+                    in_a_job(text, me)
+                refused(InvalidTenant, write, "unnamed")
+                schema_context(me)(write)(text)
+
+            in_thread(work)
 
         def in_a_threads_loop(text, me):
-            in_thread(in_own_loop, text, me)
+            in_thread(refused, InvalidTenant, in_own_loop, "unnamed", me)
+            in_thread(schema_context(me)(in_own_loop), text, me)
+
+        def in_a_job(text, me):
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(write, text).result()
 
         def in_a_thread_that_outlives_it(text, me):
             def outlive(customer):
@@ -286,6 +313,30 @@ FILES = {
         def fails(text):
             raise ValueError
 
+        @task
+        def announced(text): ...
+
+        def by_anothers_id(text, me):
+            result = play.using(tenant=OTHER[me], run_after="1h").enqueue("never")
+            refused(TaskResultDoesNotExist, play.get_result, result.id)
+            refused(TaskResultDoesNotExist, asyncio.run, play.aget_result(result.id))
+            refused(RunNotFound, runs.cancel, result.id)
+            runs.cancel(result.id, tenant_id=OTHER[me])
+            result.refresh()
+            assert result.status == "FAILED"
+            write(text)
+
+        def receivers_of_an_enqueue(text, me):
+            announced.using(tenant=OTHER[me]).enqueue(text)
+            runs.cancel(announced.using(tenant="gone", run_after="1h").enqueue(text).id, tenant_id="gone")
+            assert connection.schema_name == me
+
+        def on_enqueued(task_result, **_):
+            if task_result.task.name == "announced":
+                write(task_result.args[0])
+
+        signals.task_enqueued.connect(on_enqueued)
+
         def receivers_of_a_failure(text, me):
             fails.enqueue(text)
             celery_fails.apply_async([text], link_error=errback.s())
@@ -333,12 +384,10 @@ import shutil
 from asgiref.sync import async_to_sync, sync_to_async
 from django.core.exceptions import ValidationError
 from django.db import connection
-from django_tenants.models import TenantMixin
-from django_tenants.utils import schema_context, schema_exists
+from django_tenants.utils import schema_context, schema_exists, schema_rename
 import jobs
 from customers.models import Customer, Trial
 from tenantfair import runs
-from tenantfair.db import internals
 from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Batch, PeriodicTask, Run
 from tenantfair.testing import drain
@@ -420,11 +469,15 @@ def sign_up_with_a_used_name():
     Customer.objects.get(schema_name="initech").save()
     return found
 
-def after_a_cancel():
-    runs.cancel(jobs.later.using(tenant="acme").enqueue("cancelled").id)
-    found = [TenantMixin._previous_tenant, internals.describe_missing()]
-    del TenantMixin._previous_tenant
-    return [*found, internals.describe_missing()]
+def take_a_used_name():
+    jobs.later.using(tenant="umbrella").enqueue("of the first owner")
+    renamed, clone = (Customer.objects.get(schema_name="acme") for _ in range(2))
+    jobs.refused(ValidationError, schema_rename, renamed, "umbrella")
+    clone.pk, clone.schema_name = None, "umbrella"  # as clone_tenant does
+    jobs.refused(ValidationError, clone.save)
+    runs.remove_tenant("umbrella")
+    rows = Customer.objects.values_list("schema_name", flat=True)
+    return [[schema_exists(name), name in rows] for name in ("acme", "umbrella")]
 """,
 }
 
@@ -474,8 +527,14 @@ def test_a_backend_that_ignores_schemas_fails_the_check_and_starts_no_worker(pro
     assert all(said in each and "DjangoTenantsBackend" in each for each in (checked, refused))
 
 
-def test_a_process_that_runs_no_task_leaves_the_blocks_alone_and_checks_their_names(project):
-    previous, missing, (lost,) = project.evaluate("after_a_cancel")
+def test_nor_can_a_renamed_or_a_cloned_one(project):
+    assert project.evaluate("take_a_used_name") == [[True, True], [False, False]]
 
-    assert (previous, missing) == ([], [])
-    assert "TenantMixin._previous_tenant" in lost
+
+def test_only_an_old_django_tenants_fails_the_check_and_starts_no_worker(project):
+    checked = project.manage("check", settings="too_old", code=1).stderr
+    refused = project.manage("tenantfair_worker", "--batch", settings="too_old", code=78).stderr
+
+    assert "tenantfair.E014" in checked
+    assert all("django-tenants 4.1.3 or newer, and 4.0.1" in each for each in (checked, refused))
+    assert "W012" not in project.manage("check").stderr

@@ -88,12 +88,11 @@ def expire_at_the_claim():
 
 
 PLACES = {
-    "enqueued": (signals.task_enqueued, lambda: echo.using(tenant="acme").enqueue()),
     "started": (signals.task_started, enqueue),
     "completed": (signals.task_finished, enqueue),
     "failed": (signals.task_finished, lambda: enqueue(broken, retry_limit=0)),
     "poisoned": (signals.task_finished, lambda: poison(enqueue())),
-    "cancelled": (runs_cancelled, lambda: runs.cancel(enqueue())),
+    "cancelled": (runs_cancelled, lambda: runs.cancel(enqueue(), tenant_id="acme")),
     "cancelled in bulk": (
         runs_cancelled,
         lambda: (enqueue(), runs.cancel_many(tenant_id=runs.ALL_TENANTS, task=echo)),
@@ -108,7 +107,7 @@ PLACES = {
     "Celery success": (celery_signals.task_success, delay),
     "Celery poisoned": (celery_signals.task_failure, lambda: poison(delay())),
     "Celery revoked": (celery_signals.task_revoked, lambda: delay().revoke()),
-    "Celery cancelled": (celery_signals.task_revoked, lambda: runs.cancel(delay().id)),
+    "Celery cancelled": (celery_signals.task_revoked, lambda: runs.cancel(delay().id, tenant_id="acme")),
 }
 
 
@@ -121,11 +120,20 @@ def test_a_hook_has_the_runs_tenant_and_its_error_is_logged_and_counted(install,
         drain()
         assert (current_tenant(), SCHEMA.get()) == ("globex", None)
 
-    assert [("acme", None if name == "enqueued" else "acme")] == SEEN
+    assert SEEN == [("acme", "acme")]
     # Django's own loggers print nothing without DEBUG.
     logged = [each.exc_info[0] for each in caplog.records if each.exc_info and "django" not in each.name]
     assert logged.count(ZeroDivisionError) == 1
     assert metrics.snapshot()["tenantfair_worker_events_total", (("event", "hook_error"),)] == 1
+
+
+def test_a_receiver_of_an_enqueue_has_the_runs_tenant(install):
+    install(signals.task_enqueued)
+
+    with tenant("globex"), pytest.raises(ZeroDivisionError):
+        echo.using(tenant="acme").enqueue()
+
+    assert SEEN == [("acme", None)]
 
 
 def test_a_cancel_is_announced_for_each_tenant_and_does_not_enter_the_callers_context_again(install):

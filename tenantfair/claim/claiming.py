@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import Any, Final
+from uuid import UUID
 
 from django.db import DatabaseError
 
@@ -28,8 +29,8 @@ _REFUSALS: Final = {
 }
 _MOST_CALLS: Final = 32
 _LONGEST_WALK: Final = 0.1
-# The payloads of one lease that may have to wait for a thread.
-_MOST_BYTES_AHEAD: Final = 256 * 1024
+# The payloads of one lease that a claim with `leaves_large` reads.
+_MOST_BYTES: Final = 256 * 1024
 
 
 def claim_due(
@@ -44,6 +45,7 @@ def claim_due(
     queues: Iterable[str] | None = None,
     reserve: int = 0,
     ahead: bool = False,
+    leaves_large: bool = False,
 ) -> ClaimBatch:
     """Claim up to `demand` runs in a transaction of its own, and return what was granted.
 
@@ -51,7 +53,8 @@ def claim_due(
     The database's clock decides what is due or expired; `now` replaces it in tests. `queues` limits the claim
     to those queues, and each set of queues has its own cursor. If slots are shared, `reserve` is the part of
     the demand that is not lent to tenants above their share. `ahead` says that the leases may have to wait
-    for threads; such a claim gets no run of a limited queue, and reads no large payloads.
+    for threads; such a claim gets no run of a limited queue. With `leaves_large`, a lease with large payloads
+    comes without them, and `execute()` reads them.
 
     `until` is a cursor position, as (laps, ring position). With it, the claim is repeated until a call grants
     something, no work is left, the cursor reaches `until`, 32 calls are made or 100 ms have passed. A given
@@ -76,7 +79,8 @@ def claim_due(
     give_up_at = time.monotonic() + _LONGEST_WALK
     while True:
         plan = chosen.plan(demand=demand, preference=preference, **options)
-        batch = _claim_once(database, chosen, plan, demand, allow_in_transaction and until is None, ahead)
+        may_join = allow_in_transaction and until is None
+        batch = _claim_once(database, chosen, plan, demand, may_join, _MOST_BYTES if leaves_large else None)
         if until is None or batch.call.outcomes or batch.call.exhausted or batch.call.after >= until:
             break
         if len(earlier) + 1 == _MOST_CALLS or time.monotonic() >= give_up_at:
@@ -90,7 +94,7 @@ def claim_due(
 
 
 def _claim_once(
-    database: Database, engine: Engine, plan: Plan, demand: int, allow_in_transaction: bool, ahead: bool
+    database: Database, engine: Engine, plan: Plan, demand: int, allow_in_transaction: bool, most: int | None
 ) -> ClaimBatch:
     connection = database.connection
     with Observation(using=database.alias, engine=engine, demand=demand) as observation:
@@ -114,28 +118,31 @@ def _claim_once(
         summary = summarize(batch)
         if was_contended(answer) and not unflushed:
             batch = confirmed(database, batch)
-        batch = _completed(database, batch, _MOST_BYTES_AHEAD if ahead else None)
+        batch = _completed(database, batch, most)
         observation.summary = summary
         return batch
 
 
 def _completed(database: Database, batch: ClaimBatch, most_bytes: int | None) -> ClaimBatch:
     """Read the payloads that did not fit into the claim's answer. Drop such leases if they have ended."""
-    if not (bare := [lease for lease in batch.leases if lease.worker_ids is None]):
+    if not (bare := [lease for lease in batch.leases if lease.lacks_payloads]):
         return batch
-    params = {**_identify(bare), "most_bytes": most_bytes}
-    columns, rows = prepared.fetch(database.connection, statement("claimed_payloads"), params)
-    found = {row[0]: dict(zip(columns, row, strict=True)) for row in rows}
+    found = read_payloads(database, bare, most_bytes)
     if tokens := [lease.claim_token for lease in bare if lease.run_id not in found and lease.key_held_since]:
         # A cancelled run keeps its serial key until it is known not to execute.
         database.execute("keep_keys", {"tokens": tokens, "are_executing": False})
-    leases = [
-        with_payloads(each, found[each.run_id]) if each.run_id in found else each
-        for each in batch.leases
-        if each.run_id in found or each.worker_ids is not None
-    ]
-    first_large = next((index for index, each in enumerate(leases) if each.worker_ids is None), len(leases))
-    return replace(batch, leases=leases[:first_large], to_give_back=leases[first_large:])
+    held = [each for each in batch.leases if each.run_id in found or not each.lacks_payloads]
+    return replace(batch, leases=[found.get(each.run_id, each) for each in held])
+
+
+def read_payloads(
+    database: Database, bare: Sequence[Lease], most_bytes: int | None = None
+) -> dict[UUID, Lease]:
+    """Return by run id the leases that are still held, each with its payloads unless they exceed the size."""
+    params = {**_identify(bare), "most_bytes": most_bytes}
+    columns, rows = prepared.fetch(database.connection, statement("claimed_payloads"), params)
+    leases = {lease.run_id: lease for lease in bare}
+    return {row[0]: with_payloads(leases[row[0]], dict(zip(columns, row, strict=True))) for row in rows}
 
 
 def _identify(leases: Sequence[Lease]) -> dict[str, str]:

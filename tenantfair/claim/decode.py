@@ -104,7 +104,8 @@ def split_off_aside(answer: Answer, leases: list[Lease]) -> tuple[list[Lease], S
 
 def with_payloads(lease: Lease, payloads: dict[str, Any]) -> Lease:
     """Return the lease with the columns of claimed_payloads.sql."""
-    return _lease([payloads.get(name, getattr(lease, name)) for name in _LEASE_COLUMNS])
+    whole = _lease([payloads.get(name, getattr(lease, name)) for name in _LEASE_COLUMNS])
+    return whole._replace(database=lease.database, isolation=whole.isolation or payloads["isolation_alone"])
 
 
 # A getter for some columns of a row.

@@ -71,6 +71,11 @@ class Lease(NamedTuple):
     timeout: float | None = None
 
     @property
+    def lacks_payloads(self) -> bool:
+        """Whether the payloads were too large for a worker's claim to read. They are None then."""
+        return self.worker_ids is None
+
+    @property
     def waited(self) -> float:
         """Seconds from when the run was due, enqueued and had its serial key, until this claim."""
         since = max(self.eligible_at, self.key_held_since or self.enqueued_at)
@@ -133,7 +138,6 @@ class ClaimBatch:
 
     `earlier` lists the preceding calls of a `claim_due(until=...)`, which granted nothing.
     `set_aside` are leases that the claim took back at once, because their tasks are paused.
-    `to_give_back` are those of a claim with `ahead`, from the first whose payloads were too large to read.
     """
 
     leases: Sequence[Lease]
@@ -141,7 +145,6 @@ class ClaimBatch:
     call: Call
     earlier: Sequence[Call] = ()
     set_aside: Sequence[Lease] = ()
-    to_give_back: Sequence[Lease] = ()
 
 
 class Plan(NamedTuple):

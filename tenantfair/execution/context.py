@@ -6,6 +6,7 @@ it. It rolls back a `transaction.atomic()` block like any exception, so call the
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable
 from copy import deepcopy
@@ -37,7 +38,7 @@ from tenantfair.execution import frames
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.ended import Ended, read_end
 from tenantfair.runs import UNSET, Outcome
-from tenantfair.runs.attempts.leases import saved_checkpoint
+from tenantfair.runs.attempts.leases import save_state, saved_checkpoint
 from tenantfair.runs.attempts.progress import Meter, checked
 from tenantfair.runs.outcomes import retry_backoff
 
@@ -147,10 +148,11 @@ class Attempt:
 
     def save(self, state: Any) -> None:
         """Store `state` and continue with the updated lease."""
-        stored = payloads.normalize(state, what="state")
+        text = payloads.encode(state, what="state")
+        stored = json.loads(text)
         saved_at = time.monotonic()
         try:
-            sequence = self._checkpoint(stored)
+            sequence = self._checkpoint(text)
         except StaleClaim:
             metrics.increment("tenantfair_fences_lost_total", operation="checkpoint")
             raise
@@ -169,17 +171,17 @@ class Attempt:
         else:
             self._keep(self._lease)
 
-    def _checkpoint(self, stored: Any) -> int:
+    def _checkpoint(self, text: str) -> int:
         """Save a checkpoint. If earlier ones were rolled back, continue from the last one that is stored."""
         try:
-            return runs.checkpoint(self.monitor.meter.added_to(self.lease), stored, using=self.using)
+            return save_state(self.monitor.meter.added_to(self.lease), text, using=self.using)
         except StaleClaim:
             known = {self._committed.checkpoint_seq: self._committed, **self._unsettled}
             saved = known.get(saved_checkpoint(self._committed, using=self.using))
             if saved is None or saved is self._lease:
                 raise
             self._lease = saved
-        return runs.checkpoint(saved, stored, using=self.using)
+        return save_state(saved, text, using=self.using)
 
     def _keep(self, lease: Lease) -> None:
         self._committed = lease
@@ -310,9 +312,7 @@ class RunContext(AnyTaskContext):
         """
         delay = None if delay is None else values.delay(delay, what="delay")
         raise AttemptEnded(
-            runs.Snoozed(
-                self.running.lease, until=until, delay=delay, state=_state(state), consumed=self.running.taken
-            )
+            runs.Snoozed(self.running.lease, until, delay, consumed=self.running.taken, **_state(state))
         )
 
     def wait(
@@ -327,12 +327,17 @@ class RunContext(AnyTaskContext):
         Raises `InvalidRun`, and the attempt continues, for an invalid time or for two.
         """
         delay = None if timeout is None else timedelta(seconds=values.seconds(timeout, what="timeout"))
-        raise AttemptEnded(runs.Waiting(self.running.lease, _state(state), self.running.taken, until, delay))
+        lease, taken = self.running.lease, self.running.taken
+        raise AttemptEnded(runs.Waiting(lease, consumed=taken, until=until, delay=delay, **_state(state)))
 
     def yield_(self, *, state: Any = UNSET) -> NoReturn:
         """End the attempt and free the thread; the run keeps its slot and is due at once."""
-        raise AttemptEnded(runs.Yielded(self.running.lease, state=_state(state)))
+        raise AttemptEnded(runs.Yielded(self.running.lease, **_state(state)))
 
 
-def _state(value: Any) -> Any:
-    return value if value is UNSET else payloads.normalize(value, what="state")
+def _state(value: Any) -> dict[str, Any]:
+    """Return the fields of an outcome that saves `value`. Raises `InvalidPayload`."""
+    if value is UNSET:
+        return {}
+    text = payloads.encode(value, what="state")
+    return {"state": json.loads(text), "text": text}

@@ -6,6 +6,7 @@ connections.
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 import sys
@@ -29,7 +30,8 @@ from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.db.transactions import all_kept_usable
-from tenantfair.exceptions import SchemaNotReady, TaskTimeout
+from tenantfair.exceptions import InvalidPayload, SchemaNotReady, TaskTimeout
+from tenantfair.execution import large_payloads
 from tenantfair.execution.context import (
     Attempt,
     AttemptEnded,
@@ -48,7 +50,7 @@ from tenantfair.runs import Abandoned, Completed, Expired, Failed, Outcome, Rele
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.notifying import hooks
 from tenantfair.runs.notifying.log_facts import about, end_facts, end_line
-from tenantfair.runs.outcomes import SCHEMA_ERROR_CLASS
+from tenantfair.runs.outcomes import SCHEMA_ERROR_CLASS, with_text
 from tenantfair.telemetry.failures import already_reported, report_failure
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.tenants import set_run_tenant
@@ -77,7 +79,8 @@ def execute(
     """Run a lease in this thread and return its outcome. No exception of the task is raised.
 
     - A run that was claimed after its expiry: `Expired`, without a call.
-    - A task that this host cannot find, or a schema that is not ready: `Abandoned`.
+    - A task that this host cannot find, a schema that is not ready, or a failed read of large payloads:
+      `Abandoned`.
     - Arguments that do not fit the task: `Abandoned` for one to two hours, and then `Failed`.
     - Stored arguments that are not a list and a mapping: `Failed`, without a call.
     - The task raises, `SystemExit` and `KeyboardInterrupt` included, or leaves a transaction open: `Retry`.
@@ -179,6 +182,11 @@ class Steps:
             return Expired(lease)
         try:
             task = resolve(lease.task_path, lease.backend, lease.queue_name, lease.abandons)
+            if lease.lacks_payloads:
+                using, monitor = self._attempt.using, self._attempt.monitor
+                if not isinstance(whole := large_payloads.completed(lease, using), Lease):
+                    return whole
+                lease, self._attempt = whole, Attempt(whole, using=using, monitor=monitor)
             execution = _Execution(task, self._attempt, self._worker_id, self._began_at)
             course = execution.outcome(self._caches, self._failure)
             self._course = traced(course, lease, self._worker_id)
@@ -319,19 +327,28 @@ class _Execution:
                 return self._misfit(error)
             if (ended := _ended_by(error)) is None:
                 return self._retry(error)
-            if isinstance(ended.outcome, Retry):  # another framework has decided on it
-                self._log_retry(ended.outcome)
-            # Use the current lease: this exception may have rolled back a block with checkpoints.
-            return replace(ended.outcome, lease=self.attempt.lease)
+            return self._end_as(ended.outcome)
         try:
-            value = payloads.normalize(value, what="result", task_path=self.attempt.lease.task_path)
+            text = payloads.encode(value, what="result", task_path=self.attempt.lease.task_path)
+            value = None if value is None else json.loads(text)
         except BaseException as error:  # a value's own code runs here, and may raise anything
             return self._fail(error)
         change(
             self.result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value
         )
         self._send(signals.task_finished)
-        return Completed(self.attempt.lease, value)
+        return Completed(self.attempt.lease, value, text=text)
+
+    def _end_as(self, outcome: Outcome) -> Outcome:
+        """Return the outcome that the task has chosen. Its state is encoded here, and delays no other run."""
+        try:
+            # Use the current lease: the task's exception may have rolled back a block with checkpoints.
+            outcome = with_text(replace(outcome, lease=self.attempt.lease))
+        except InvalidPayload as error:
+            return self._fail(error)
+        if isinstance(outcome, Retry):  # another framework has decided on it
+            self._log_retry(outcome)
+        return outcome
 
     def _call(self, result: Callable[[], Any], transactions: OpenTransactions) -> Any:
         """Return `result()`. Raise `TransactionLeftOpen` if it has no error but leaves uncommitted writes.

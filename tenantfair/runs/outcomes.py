@@ -1,19 +1,20 @@
 """The outcomes of an attempt, one class each.
 
 An outcome whose `lease` is lost changes nothing. `state=UNSET` leaves the saved state as it is. The first
-`consumed` signals of the lease are dropped, and the others stay pending.
+`consumed` signals of the lease are dropped, and the others stay pending. `text` is the result or the state
+as JSON, once it is encoded. It is then what is stored.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
 from tenantfair.claim.records import Lease
-from tenantfair.core import values
+from tenantfair.core import payloads, values
 from tenantfair.exceptions import InvalidRun
 from tenantfair.jitter import jittered
 
@@ -58,6 +59,7 @@ class Completed:
 
     lease: Lease
     result: Any = field(repr=False)
+    text: str = field(default="", repr=False, compare=False, kw_only=True)
 
 
 # Without slots, so that `testing.RetriesExhausted` can derive from it and from `Retry`.
@@ -84,6 +86,7 @@ class Retry:
     route: Route | None = None
     # The default back-off, if it has been drawn already for the log.
     backoff: timedelta | None = field(default=None, repr=False, compare=False)
+    text: str = field(default="", repr=False, compare=False, kw_only=True)
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)
@@ -104,6 +107,7 @@ class Yielded:
     lease: Lease
     state: Any = field(default=UNSET, repr=False)
     consumed: int = 0
+    text: str = field(default="", repr=False, compare=False, kw_only=True)
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)
@@ -121,6 +125,7 @@ class Snoozed:
     route: Route | None = None
     # Whether it is due at once if a signal is pending beyond those consumed, as after `Waiting`.
     unless_signalled: bool = False
+    text: str = field(default="", repr=False, compare=False, kw_only=True)
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)
@@ -144,6 +149,7 @@ class Waiting:
     consumed: int = 0
     until: datetime | None = None
     delay: timedelta | None = None
+    text: str = field(default="", repr=False, compare=False, kw_only=True)
 
     def __post_init__(self) -> None:
         _consumed(self.consumed)
@@ -212,6 +218,40 @@ class Expired:
 
 
 Outcome = Completed | Failed | Retry | Yielded | Snoozed | Waiting | Released | Abandoned | Crashed | Expired
+_Saving = Retry | Yielded | Snoozed | Waiting
+_NO_PAYLOADS: Final[dict[str, Any]] = dict.fromkeys(
+    ["args", "kwargs", "state", "signals", "errors", "worker_ids", "followed_end"]
+)
+
+
+def text_of(outcome: Outcome) -> str | None:
+    """Return the result or the state that `outcome` stores, as JSON. Raises `InvalidPayload`."""
+    path = outcome.lease.task_path
+    if isinstance(outcome, Completed):
+        return outcome.text or payloads.encode(outcome.result, what="result", task_path=path)
+    if isinstance(outcome, _Saving) and outcome.state is not UNSET:
+        return outcome.text or payloads.encode(outcome.state, what="state", task_path=path)
+    return None
+
+
+def with_text(outcome: Outcome) -> Outcome:
+    """Return `outcome` with its `text`, if it stores a value. Raises `InvalidPayload`."""
+    if isinstance(outcome, Completed | _Saving) and not outcome.text and (text := text_of(outcome)):
+        return replace(outcome, text=text)
+    return outcome
+
+
+def size_of(outcome: Outcome) -> int:
+    """Return the length of the outcome's `text`, or 0 without one."""
+    return len(getattr(outcome, "text", ""))
+
+
+def stripped(outcome: Outcome) -> Outcome:
+    """Return `outcome` without the values that storing it does not need, and which may be large."""
+    changes: dict[str, Any] = {"lease": outcome.lease._replace(**_NO_PAYLOADS)}
+    if size_of(outcome):
+        changes["result" if isinstance(outcome, Completed) else "state"] = None
+    return replace(outcome, **changes)
 
 
 def outcome_name(outcome: Outcome) -> str:

@@ -1,8 +1,7 @@
 """Claims ahead of the free threads while runs are shorter than a claim (decision 0012).
 
 Most of the cost of a claim is fixed. So a worker whose runs are that short asks for more than it has threads,
-and the surplus waits here in the order of its grants. A lease that has waited too long is given back,
-and so is one with a large payload, which the claim has not read.
+and the surplus waits here in the order of its grants. A lease that has waited too long is given back.
 
 This changes only the demand. The claim still decides whose turn it is, and a waiting lease holds a slot.
 No waiting lease gets a thread of the worker's reserve, which serves the claims that follow a give-back.
@@ -110,20 +109,15 @@ class ClaimAhead:
         return self.take_all() if is_overdue else []
 
     def take_all(self) -> list[HeldLease]:
-        """Return the waiting leases, to be given back, and `pause()`."""
-        self.pause()
-        with self._lock:
-            leases = [held for _, held in self._waiting]
-            self._waiting.clear()
-        return leases
-
-    def pause(self) -> None:
-        """Claim nothing ahead for one lap of the tenants, because leases are given back.
+        """Return the waiting leases, to be given back, and claim nothing ahead for one lap of the tenants.
 
         Otherwise the tenant that comes after one with long runs could lose its turn in every lap.
         """
         with self._lock:
             self._credit, self._owes_turns, self._lap_end = 0, True, None
+            leases = [held for _, held in self._waiting]
+            self._waiting.clear()
+        return leases
 
     def _has_stalled(self) -> bool:
         """Return whether no task has ended lately. Short runs before a pause say nothing about the next."""

@@ -159,6 +159,10 @@ class HeldLeases:
     def end(self, held: HeldLease) -> None:
         """Note that `held` has its outcome, and return its thread to the pool."""
         self._threads.end_task(held, had_thread=held.has_thread)
+        self.note_ended(held)
+
+    def note_ended(self, held: HeldLease) -> None:
+        """Note that `held` has its outcome. Its thread stays counted as busy until `end()`."""
         with self._changed:
             held.ended = True
             if held.has_thread:

@@ -8,7 +8,7 @@ from typing import Final
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases, DatabaseState
 from tenantfair.worker.services.base import Service
-from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.completer import Completer, LargeCompleter
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.services.heartbeat import Heartbeat
@@ -36,6 +36,7 @@ class Runtime:
         self.context = context = Context(databases, state, watchdog)
         self.heartbeat = Heartbeat(context)
         self.completer = Completer(context)
+        self.completer.large = large = LargeCompleter(context)
         self.timeouts = Timeouts(context, self.completer)
         self.dispatcher = Dispatcher(context, executor, self.completer)
         self.maintenance = Maintenance(context)
@@ -43,12 +44,13 @@ class Runtime:
         self.reporter = Reporter(context, self.listener)
         # Not the heartbeat: on a full server, a slow step of another service would cost leases.
         shared = context.connections.shared()
-        for service in (self.completer, self.maintenance, self.reporter):
+        for service in (self.completer, large, self.maintenance, self.reporter):
             service.share(shared)
         # In the order of their start. The reporter is not listed: it outlasts them, and health ignores it.
         self._services: list[Service] = [
             self.heartbeat,
             self.completer,
+            large,
             self.timeouts,
             self.dispatcher,
             self.maintenance,

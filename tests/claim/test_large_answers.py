@@ -1,16 +1,19 @@
 """A worker that does not read its claim keeps no lock, and large runs arrive whole all the same."""
 
+import random
 from contextlib import closing
 
 import psycopg
 import pytest
-from django.db import OperationalError, connection
+from django.db import OperationalError, connection, transaction
 
 from tenantfair import runs
 from tenantfair.claim import claim_due
+from tenantfair.claim.claiming import read_payloads
 from tenantfair.claim.engines import get_engine
 from tenantfair.db import Database
-from tenantfair.models import Run
+from tenantfair.models import Partition, Run
+from tenantfair.runs.attempts.isolating import read_marks
 from tenantfair.runs.successors import serial_keys
 from tenantfair.worker.services.dispatcher import _LARGEST_DEMAND
 from tests.support.db import pgbouncer
@@ -22,6 +25,8 @@ from tests.support.worker_parts import until
 pytestmark = pytest.mark.django_db(transaction=True)
 
 LARGE = "x" * 250_000
+# Compression does not shorten it.
+NOISE = random.Random(0).randbytes(50_000).hex()
 
 
 @pytest.fixture(params=["tenant_fair", "legacy"], autouse=True)
@@ -121,12 +126,44 @@ def test_a_run_whose_payloads_are_lost_with_the_connection_is_claimed_again():
     assert [(lease.attempt, lease.args) for lease in claim_due(1).leases] == [(2, [LARGE])]
 
 
-def test_a_claim_ahead_reads_no_large_payload_and_lets_no_run_pass_it():
-    sizes = [1, 20_000, 300_000, 1]
-    ids = runs.enqueue_many(runs.NewRun(task=echo, args=["x" * size]) for size in sizes)
+def test_a_workers_claim_leaves_large_payloads_out_and_keeps_the_order():
+    values = ["x", "x" * 20_000, "x" * 300_000, NOISE, "x"]
+    ids = runs.enqueue_many(runs.NewRun(task=echo, args=[value]) for value in values)
 
-    batch = claim_due(4, ahead=True)
+    leases = claim_due(5, leaves_large=True).leases
 
-    assert [(each.run_id, len(each.args[0])) for each in batch.leases] == [(ids[0], 1), (ids[1], 20_000)]
-    assert [each.run_id for each in batch.to_give_back] == ids[2:]
-    assert batch.to_give_back[0].args is None
+    assert [each.run_id for each in leases] == ids
+    assert [each.args for each in leases] == [["x"], [values[1]], None, None, ["x"]]
+    assert [each.lacks_payloads for each in leases] == [False, False, True, True, False]
+
+
+def toast_blocks():
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "SELECT pg_stat_get_xact_blocks_fetched(reltoastrelid) FROM pg_class"
+            " WHERE oid = 'tenantfair_run'::regclass"
+        )
+        return cursor.fetchone()[0]
+
+
+@pytest.mark.parametrize("column", ["args", "kwargs", "state", "pending_signals", "errors", "followed_end"])
+def test_a_workers_claim_reads_no_block_of_a_large_payload(column):
+    enqueue(2, wait_until=LONG_AGO, **{column: {"k": NOISE} if column == "kwargs" else [NOISE]})
+
+    with transaction.atomic():
+        before = toast_blocks()
+        leases = claim_due(2, leaves_large=True, allow_in_transaction=True).leases
+        assert toast_blocks() == before
+        assert len(read_payloads(Database("default"), leases)) == 2
+        assert toast_blocks() > before
+    assert [each.has_waited_out for each in leases] == [column != "pending_signals"] * 2
+
+
+def test_a_lease_without_its_payloads_has_its_tenants_marks():
+    enqueue(1, args=[NOISE])
+    Partition.objects.update(isolation={"task": {"harm": "crashed", "until": 1}})
+
+    [lease] = claim_due(1, leaves_large=True).leases
+
+    assert lease.lacks_payloads
+    assert [mark.harm for mark in read_marks(lease.isolation)] == ["crashed"]

@@ -79,7 +79,8 @@ def test_it_goes_on_once_there_is_room_and_the_log_says_so_once(role, attempts, 
 
 
 @pytest.mark.parametrize("role", ["while busy", "pool"], indirect=True)
-def test_both_time_limits_rest_meanwhile(role, attempts):
+def test_both_time_limits_rest_while_it_waits_for_a_database_that_all_need(role, attempts, monkeypatch):
+    monkeypatch.setattr(task, "DEFAULT_DB_ALIAS", ALIAS)
     started, leases = threading.Event(), []
 
     def query_within_limits():
@@ -97,6 +98,16 @@ def test_both_time_limits_rest_meanwhile(role, attempts):
     allow(role, -1)
 
     assert attempts.result() == [6, 3]
+
+
+@pytest.mark.parametrize("role", ["while busy", "pool"], indirect=True)
+def test_the_time_limit_ends_a_wait_for_any_other_database(role, attempts, settings):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "DEFAULT_TIMEOUT": 0.2}
+
+    held = attempts.start(pid)
+
+    assert attempts.outcome().error["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"
+    assert held.monitor.control.has_waited
 
 
 @pytest.mark.parametrize("role", ["while busy", "pool"], indirect=True)

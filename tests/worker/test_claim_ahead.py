@@ -241,11 +241,12 @@ class TestWorker:
 
         with running(worker := Worker(concurrency=2, reserve=0, listen=False, interval=NEVER)):
             until(lambda: len(self.started(gate)) == 2, "two tasks start")
-            waiting = len(worker._runtimes[0].context.ahead)
+            self.until_waiting(worker, 5)
+            waiting = [held.lease.args for _, held in worker._runtimes[0].context.ahead._waiting]
             self.open_all(gate)
             until(lambda: not Run.objects.exclude(status="completed"), "all runs complete")
 
-        assert waiting == 0
+        assert waiting == [None] * 5
         assert [(run.result, len(run.worker_ids)) for run in Run.objects.all()] == [(300_000, 1)] * 10
 
     def test_no_waiting_lease_gets_a_thread_of_the_reserve(self, gate, clock, settings):

@@ -12,9 +12,10 @@ from functools import partial
 from typing import Any, Final
 
 import psycopg
-from django.db import Error, connections
+from django.db import DEFAULT_DB_ALIAS, Error, connections
 
 from tenantfair.claim.records import Lease
+from tenantfair.conf import get_settings
 from tenantfair.db.deadlines import shut_down
 from tenantfair.db.queries import cancel_queries, is_busy
 from tenantfair.db.transactions import in_transaction
@@ -32,7 +33,7 @@ from tenantfair.telemetry.logs import log_safely
 logger = logging.getLogger("tenantfair.worker")
 
 # The patience of a task that holds a session on the same server. Such tasks may be waiting for each other.
-_HOLDER_SECONDS: Final = 60.0
+_HOLDER_SECONDS: Final = 5.0
 
 
 class TaskSessions:
@@ -140,14 +141,20 @@ class TaskSessions:
                 if self._turns:
                     self._turns.recall()
 
+        # All tasks need these. Any other database is a service like others, and its users must not keep the
+        # threads from the rest.
+        is_common = connection.alias in (DEFAULT_DB_ALIAS, self._lease.database or get_settings().database)
+        # Django itself waits for a pool.
+        seconds = max(_HOLDER_SECONDS, connection.pool.timeout if reuse.is_pooled(connection) else 0)
         holds_one = any(each.connection and _server(each) == _server(connection) for each in self.opened)
         return waiting.until_connected(
             connect_unless_redirected,
             target,
             self._control,
             # With jitter, so that the first to give up lets the others go on.
-            seconds=jittered(_HOLDER_SECONDS) if holds_one else waiting.PATIENCE_SECONDS,
+            seconds=jittered(seconds) if holds_one else waiting.PATIENCE_SECONDS,
             goes_first=holds_one,
+            is_timed=not is_common,
             on_wait=on_wait,
         )
 

@@ -79,12 +79,14 @@ def until_connected(
     *,
     seconds: float,
     goes_first: bool,
+    is_timed: bool,
     on_wait: Callable[[str], None],
 ) -> T:
     """Return `connect()`, trying again for `seconds` while it is refused. Then raise the refusal.
 
     `on_wait` is given the server's words before each pause. Raises `TaskInterrupted` if the task is stopped
-    meanwhile. One that was stopped before only cleans up, and does not wait.
+    meanwhile. One that was stopped before only cleans up, and does not wait. Its time limit rests, unless the
+    wait `is_timed`.
     """
     give_up_at = -math.inf if control.is_asked else time.monotonic() + seconds
     place: threading.Event | None = None
@@ -100,12 +102,18 @@ def until_connected(
                     note_full(target, " ".join(str(error).split()))
             line = _lines[target]
             if place is None:
-                stack.enter_context(control.untimed())
+                if not is_timed:
+                    stack.enter_context(control.untimed())
                 line.waiting.insert(0 if goes_first else len(line.waiting), place := threading.Event())
                 stack.callback(line.leave, place)
             on_wait(line.reason)
-            place.wait(jittered(_PAUSE_SECONDS, spread=0.5))
+            # It ends by itself at its limit: a task that has to be stopped costs its process.
+            place.wait(min(jittered(_PAUSE_SECONDS, spread=0.5), _time_left(control)))
             place.clear()
-            if control.is_asked or control.is_abandoned:
+            if control.is_asked or control.is_abandoned or _time_left(control) <= 0:
                 raise TaskInterrupted
             is_due = line.waiting[0] is place or not line.is_full
+
+
+def _time_left(control: CallControl) -> float:
+    return control.deadline - control.now() if control.is_calling else math.inf

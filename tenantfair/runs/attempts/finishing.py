@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -16,7 +16,7 @@ from django.db import DatabaseError, DataError, Error
 from django.db.models import Exists, OuterRef
 
 from tenantfair.claim.records import Lease
-from tenantfair.core import errors, payloads, values
+from tenantfair.core import errors, values
 from tenantfair.db import Database, prepared, sqlstates, wakeups
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import Partition, Policy, Run
@@ -26,7 +26,6 @@ from tenantfair.runs.notifying import announcing
 from tenantfair.runs.notifying.log_facts import about
 from tenantfair.runs.outcomes import (
     EXPIRY_ERROR,
-    UNSET,
     Abandoned,
     Completed,
     Crashed,
@@ -39,6 +38,7 @@ from tenantfair.runs.outcomes import (
     Snoozed,
     Waiting,
     Yielded,
+    text_of,
 )
 from tenantfair.runs.successors import serial_keys
 from tenantfair.telemetry.failures import report_failure
@@ -51,6 +51,8 @@ logger = logging.getLogger("tenantfair.runs")
 _BUSY_SECONDS: Final = 2.0
 _BUSY_PAUSE: Final = 0.05
 
+# The results and states of one statement, unless a single one is larger.
+STATEMENT_BYTES: Final = 2**20
 _PATH_BYTES: Final = 512
 # A checkpoint resets the count of starts, so a run that saves one and then crashes would otherwise spin.
 _CRASH_DELAY: Final = timedelta(seconds=1)
@@ -90,7 +92,7 @@ def finish(outcomes: Sequence[Outcome], *, using: str | None = None) -> set[UUID
 
 
 def settle(outcomes: Sequence[Outcome], *, using: str | None = None) -> Settlement:
-    """Store `outcomes` in one statement that checks each claim token and skips locked runs.
+    """Store `outcomes` in statements of bounded size, which check each claim token and skip locked runs.
 
     If another transaction holds a tenant's count, the wait ends after 250 ms and that tenant's outcomes are
     busy. Inside the caller's transaction the counts are updated at its commit, without that limit.
@@ -112,7 +114,7 @@ def _settle_outcomes(outcomes: Sequence[Outcome], database: Database) -> Settlem
     writes = [write(outcome) for run_id, outcome in first.items() if run_id not in withheld]
     leases = {run_id: outcome.lease for run_id, outcome in first.items()}
     progress.keep(database, leases.values())
-    settled = _settle(database, writes, leases) if writes else _together([])
+    settled = _settle_parts(database, list(_statements(writes)), leases)
     settled = replace(settled, accepted=settled.accepted | withheld) if withheld else settled
     _follow_keys(database, [lease for lease in leases.values() if lease.key_held_since], settled)
     expired = [
@@ -122,6 +124,18 @@ def _settle_outcomes(outcomes: Sequence[Outcome], database: Database) -> Settlem
         [(each.run_id, each.tenant_id, each.backend) for each in expired], database.alias, expired=True
     )
     return settled
+
+
+def _statements(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
+    start = total = 0
+    for index, row in enumerate(writes):
+        size = len(row.result or row.saved_state or "")
+        if total + size > STATEMENT_BYTES and index > start:
+            yield writes[start:index]
+            start, total = index, 0
+        total += size
+    if writes:
+        yield writes[start:]
 
 
 def _follow_keys(database: Database, keyed: Sequence[Lease], settled: Settlement) -> None:
@@ -360,28 +374,26 @@ def write(outcome: Outcome) -> Write:
 
 
 def _converted(outcome: Outcome) -> Write:
-    lease = outcome.lease
+    lease, text = outcome.lease, text_of(outcome)
     match outcome:
-        case Completed(result=result):
-            return _row(
-                lease, "completed", result=payloads.encode(result, what="result", task_path=lease.task_path)
-            )
+        case Completed():
+            return _row(lease, "completed", result=text)
         case Failed(error=error):
             return _row(lease, "failed", error=_error(error))
-        case Retry(error=error, state=state, consumed=consumed):
+        case Retry(error=error, consumed=consumed):
             backoff = outcome.wait()
-            row = _row(lease, "retry", state=state, consumed=consumed, error=_error(error), delay=backoff)
+            row = _row(lease, "retry", state=text, consumed=consumed, error=_error(error), delay=backoff)
             return _routed(row, outcome.route)
         case Yielded(consumed=consumed):
-            return _row(lease, "yielded", state=outcome.state, consumed=consumed)
+            return _row(lease, "yielded", state=text, consumed=consumed)
         case Snoozed(until=until, delay=delay, consumed=consumed):
             due_at = None if until is None else values.moment(until, what="until")
             kind = "waiting" if outcome.unless_signalled else "snoozed"
-            row = _row(lease, kind, state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
+            row = _row(lease, kind, state=text, consumed=consumed, due_at=due_at, delay=delay)
             return _routed(row._replace(is_wait=False), outcome.route)
         case Waiting(until=until, delay=delay, consumed=consumed):
             due_at = None if until is None else values.moment(until, what="until")
-            row = _row(lease, "waiting", state=outcome.state, consumed=consumed, due_at=due_at, delay=delay)
+            row = _row(lease, "waiting", state=text, consumed=consumed, due_at=due_at, delay=delay)
             return row._replace(is_wait=True)
         case Released(started=False, requeue=True) if lease.work_class == "queued_ready":
             return _row(lease, "returned", due_at=lease.eligible_at)
@@ -402,20 +414,19 @@ def _row(
     lease: Lease,
     kind: str,
     *,
-    state: object = UNSET,
+    state: str | None = None,
     result: str | None = None,
     error: str | None = None,
     due_at: datetime | None = None,
     delay: timedelta | None = None,
     consumed: int = 0,
 ) -> Write:
-    saves = state is not UNSET
     return Write(
         run_id=lease.run_id,
         claim_token=lease.claim_token,
         kind=kind,
-        checkpoint_seq=lease.checkpoint_seq if saves else None,
-        saved_state=payloads.encode(state, what="state", task_path=lease.task_path) if saves else None,
+        checkpoint_seq=None if state is None else lease.checkpoint_seq,
+        saved_state=state,
         result=result,
         error=error,
         due_at=due_at,

@@ -50,12 +50,17 @@ def checkpoint(lease: Lease, state: Any, *, using: str | None = None) -> int:
     The lease's `checkpoint_seq` must be the stored one, so continue with
     `lease._replace(checkpoint_seq=...)`. Raises `StaleClaim` or `InvalidPayload`.
     """
+    return save_state(lease, payloads.encode(state, what="state"), using=using)
+
+
+def save_state(lease: Lease, text: str, *, using: str | None = None) -> int:
+    """Do what `checkpoint()` does, for a state that is encoded already."""
     database = _database_of(lease, using)
     params = {
         "run_id": lease.run_id,
         "claim_token": lease.claim_token,
         "checkpoint_seq": lease.checkpoint_seq,
-        "state": payloads.encode(state, what="state"),
+        "state": text,
         "progress": lease.progress,
     }
     rows = database.retried(partial(_rows, database, "checkpoint_run", params))

@@ -6,10 +6,11 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import accumulate
 from typing import Final, Literal, get_args
 from uuid import UUID
 
-from django.db.models import Q, QuerySet
+from django.db.models import Func, IntegerField, Q, QuerySet
 
 from tenantfair import databases, placement
 from tenantfair.core import values
@@ -29,6 +30,14 @@ _COUNTS: Final = ("unfinished", "completed", "failed", "cancelled")
 _STORED: Final = ("batch_id", "stage", *_COUNTS, "stage_error", "enqueued_at", "finished_at")
 _MOVE: Final = ("moving_from", "moving_to")
 _PAGE_ROWS: Final = 500
+# A page also ends after this many stored bytes. Those cost no read, but may be a hundredth of the payloads.
+_PAGE_BYTES: Final = 2**18
+_PAYLOADS: Final = ("args", "kwargs", "state", "result", "pending_signals", "errors")
+_STORED_BYTES: Final = Func(
+    *(Func(name, function="pg_column_size") for name in _PAYLOADS),
+    function="greatest",
+    output_field=IntegerField(),
+)
 _BUCKETS: Final = 1_024
 _LAST_STAGE: Final = 2**31 - 1
 
@@ -141,9 +150,10 @@ def batch_runs(
 ) -> Iterator[RunView]:
     """Return the members of a batch in the order of their enqueue, or those of one stage or in one state.
 
-    They are read 500 at a time. A move can change their order, but none is missed or repeated. Raises
-    `BatchNotFound`; so does the iterator at its end, if the batch has been pruned meanwhile. Raises
-    `BatchPruned` if the batch has an unfinished run, and completed or failed members are missing.
+    They are read 500 at a time, or fewer if they are large. A move can change their order, but none is missed
+    or repeated. Raises `BatchNotFound`; so does the iterator at its end, if the batch has been pruned
+    meanwhile. Raises `BatchPruned` if the batch has an unfinished run, and completed or failed members are
+    missing.
     """
     condition = Q(batch_stage__isnull=False)
     if stage is not None:
@@ -218,9 +228,11 @@ def _pages(database: Database, batch_id: UUID, runs: QuerySet[Run]) -> Iterator[
     last = 0
     while True:
         with plans.index_scans_only(database.alias), plans.without_sorts(database.alias):
-            ids = list(runs.filter(pk__gt=last).values_list("pk", flat=True)[:_PAGE_ROWS])
+            rows = list(runs.filter(pk__gt=last).values_list("pk", _STORED_BYTES)[:_PAGE_ROWS])
+            ahead = accumulate((size for _, size in rows), initial=0)
+            ids = [pk for (pk, _), size in zip(rows, ahead, strict=False) if size < _PAGE_BYTES]
             page = views(runs.filter(pk__gt=last, pk__lte=ids[-1])) if ids else []
         yield from page
-        if len(ids) < _PAGE_ROWS:
+        if len(ids) == len(rows) < _PAGE_ROWS:
             break
         last = ids[-1]

@@ -21,7 +21,8 @@
 (run).timeout,
 CASE WHEN (run).wait_until <= (run).claimed_at
     -- The time is _TIMED_OUT of runs/actions/single.py.
-    THEN (run).wait_until = '1970-01-01 00:00:00.000001+00' OR (run).pending_signals = '[]'
+    THEN (run).wait_until = '1970-01-01 00:00:00.000001+00'
+        OR pg_column_size((run).pending_signals) <= 32 AND (run).pending_signals = '[]'
     ELSE false
 END AS has_waited_out,
 {{ fitting_payloads }},

@@ -127,6 +127,6 @@ FROM claimed AS run
 FULL JOIN refusal ON false
 LEFT JOIN LATERAL (
     {{ run_payloads }}
-    WHERE (run).claim_token IS NOT NULL AND pg_column_size(run) <= {{ payload_budget }}
+    WHERE (run).claim_token IS NOT NULL AND {{ stored_payload_bytes }} <= 2048
     OFFSET 0
 ) AS payloads ON true

@@ -8,7 +8,4 @@ SELECT
     (run).worker_ids::text AS worker_ids,
     (run).trace_context,
     (run).followed_end::text AS followed_end,
-    (
-        SELECT part.isolation::text FROM tenantfair_partition AS part
-        WHERE part.scope_key = (run).scope_key AND part.isolation IS NOT NULL
-    ) AS isolation
+    {{ run_isolation }} AS isolation

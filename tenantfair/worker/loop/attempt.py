@@ -2,6 +2,7 @@
 
 The steps run on the loop where they involve no code of the project. Signal receivers, a backend's own
 methods and the report of a failure may block or query, so they run in the attempt's companion thread.
+So do the steps that read or encode a large payload.
 """
 
 from __future__ import annotations
@@ -31,6 +32,9 @@ from tenantfair.worker.loop.stalls import Guest
 
 # How far the causes of an error are searched for a timeout.
 _MOST_CAUSES: Final = 16
+# The largest result that is encoded on the loop: its values, and the length of each string.
+_MOST_VALUES: Final = 256
+_LONGEST_TEXT: Final = 4096
 
 Conclude = Callable[[HeldLease, Outcome, float], None]
 
@@ -90,7 +94,8 @@ class LoopAttempt:
             self._backend = task_backends[held.lease.backend]
         # A backend of another package may have the same methods.
         self._needs_thread = getattr(self._backend, "_needs_thread", True)
-        if self._needs_thread or has_project_receivers(signals.task_started, type(self._backend)):
+        may_block = self._needs_thread or held.lease.lacks_payloads
+        if may_block or has_project_receivers(signals.task_started, type(self._backend)):
             try:
                 self._companion.run(self._begin_in_thread)
             except RuntimeError:  # the system has no thread
@@ -154,6 +159,7 @@ class LoopAttempt:
         is_plain = not (
             task.cancelled()
             or task.exception() is not None
+            or not _is_small(task.result())
             or self.control.is_asked
             or self.control.is_overdue
             or self._held.harm
@@ -205,6 +211,21 @@ class LoopAttempt:
         if was_held_up and not self.control.is_overdue and _is_timeout(error):
             return True
         return self._held.monitor.excuses(error)
+
+
+def _is_small(result: Any) -> bool:
+    """Return whether `result` is certainly quick to encode. It calls no code of the project."""
+    values = [result]
+    for value in values:  # the list grows meanwhile
+        if (kind := type(value)) in (list, tuple, dict):
+            if len(values) + len(value) > _MOST_VALUES:
+                return False
+            values += [*value, *value.values()] if kind is dict else value
+        elif not (
+            value is None or kind in (bool, int, float) or (kind is str and len(value) <= _LONGEST_TEXT)
+        ):
+            return False
+    return True
 
 
 def _is_timeout(error: BaseException | None) -> bool:

@@ -7,6 +7,8 @@ repeated with the same tokens until the database answers.
 
 An open transaction delays only the outcomes whose rows it locks. If it holds a tenant's count, one outcome of
 that tenant is retried alone, alternating with the other tenants' batches, and the rest wait for it.
+
+A large result or state takes the server up to a second, so a second thread stores those.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ import logging
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
@@ -23,12 +26,14 @@ from django.db import Error
 
 from tenantfair import metrics, runs
 from tenantfair.db import sqlstates
+from tenantfair.db.deadlines import Deadline
 from tenantfair.metrics import by_task
 from tenantfair.metrics.families import DURATION
 from tenantfair.metrics.store import observe
 from tenantfair.runs import Outcome, Released
+from tenantfair.runs.attempts.finishing import STATEMENT_BYTES
 from tenantfair.runs.notifying.log_facts import end_facts, end_line, run_facts, task_and_queue
-from tenantfair.runs.outcomes import outcome_name
+from tenantfair.runs.outcomes import outcome_name, size_of, stripped
 from tenantfair.worker.config import logger
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
@@ -36,6 +41,9 @@ from tenantfair.worker.services.base import Service
 from tenantfair.worker.waiting import backoff
 
 _LONGEST_BATCH: Final = 256
+# A result or state is large above this size, and gets the time of one more deadline for each of the next.
+_LARGE_BYTES: Final = 2**17
+_BYTES_PER_DEADLINE: Final = 2**22
 _GATHER_SECONDS: Final = 0.002
 _SUCCESSION_SECONDS: Final = 0.0005
 # As many as one claim can grant to different tenants.
@@ -108,6 +116,8 @@ class Completer(Service):
         self._is_filling = False
         # Alternates between a blocked outcome and the other outcomes when both are due.
         self._blocked_next = False
+        # The service that takes the large outcomes. Without one, they are stored like the others.
+        self.large: LargeCompleter | None = None
 
     def conclude(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
         """Call `put()`, unless `held` has been given an outcome already."""
@@ -129,8 +139,11 @@ class Completer(Service):
         A lease that is known to be lost is dropped instead, unless it has a serial key to free or progress
         to keep. The heartbeat has counted that loss.
         """
+        if self.large and size_of(outcome) > _LARGE_BYTES:
+            self.large.put(held, stripped(outcome), seconds)
+            return
         held.is_given_back = isinstance(outcome, Released)
-        self._leases.end(held)
+        self._end(held)
         if seconds:
             self._ahead.note_run(seconds)
             if self._ahead:
@@ -148,9 +161,18 @@ class Completer(Service):
             if self._is_idle or self._threads.running == 0 or (self._is_filling and self._is_filled()):
                 self._changed.notify()
         if is_lost:
-            self._leases.drop(held)
+            self._drop(held)
         elif pending.blocked:
             self._threads.defer(held)
+
+    def _end(self, held: HeldLease) -> None:
+        self._leases.end(held)
+
+    def _drop(self, *settled: HeldLease) -> None:
+        self._leases.drop(*settled)
+
+    def _deadline(self, batch: Sequence[_Pending], factor: int) -> AbstractContextManager[object]:
+        return self.context.connections.deadline(self.name, factor=factor)
 
     def _blocked_until(self, tenant_id: str | None) -> float:
         """Return when a tenant's blocked outcomes are tried next, or 0 if none waits."""
@@ -220,11 +242,13 @@ class Completer(Service):
         self._blocked_next = True
         batch: dict[UUID, _Pending] = {}
         rest: deque[_Pending] = deque()
+        room = STATEMENT_BYTES
         for pending in self._queue:
             run_id = pending.held.lease.run_id
             is_due = pending.not_before <= now and not pending.blocked
-            if is_due and len(batch) < _LONGEST_BATCH and run_id not in batch:
+            if is_due and len(batch) < _LONGEST_BATCH and room > 0 and run_id not in batch:
                 batch[run_id] = pending
+                room -= size_of(pending.outcome)
             else:
                 rest.append(pending)
         self._queue = rest
@@ -233,7 +257,7 @@ class Completer(Service):
     def _settle(self, batch: Sequence[_Pending]) -> None:
         factor = min(1 + self._failures, _LONGEST_DEADLINE_FACTOR)
         try:
-            with self.context.connections.deadline(self.name, factor=factor):
+            with self._deadline(batch, factor):
                 settlement = runs.settle([pending.outcome for pending in batch], using=self.config.using)
         except Exception as error:  # the project's backend may raise anything while it connects
             self._fail(batch, error)
@@ -270,7 +294,7 @@ class Completer(Service):
         if isinstance(error, Error) and self.context.connections.unprepare(error):
             self._settle(batch)
             return
-        self.context.availability.failed(self.name, error)
+        self._report(error)
         is_usable = self._is_usable(error)
         if is_usable and len(batch) > 1:
             for pending in batch:
@@ -284,6 +308,9 @@ class Completer(Service):
         if should_log:
             message = "Outcomes of %d runs were not stored, trying again: %s"
             self.log.warning("outcome_failed", message, len(batch), str(error).strip())
+
+    def _report(self, error: Exception) -> None:
+        self.context.availability.failed(self.name, error)
 
     def _is_usable(self, error: Exception) -> bool:
         """Return whether the session can store other outcomes, as far as `error` tells."""
@@ -302,7 +329,7 @@ class Completer(Service):
         pause = backoff(self._failures, longest=self._longest_pause)
         for pending in batch:
             if pending.held not in renewed:
-                self._leases.drop(pending.held)
+                self._drop(pending.held)
             elif pending not in queued:
                 self._threads.defer(pending.held)
                 self._requeue(pending, pause)
@@ -334,7 +361,7 @@ class Completer(Service):
                 for pending, outcome in zip(batch, names, strict=True)
             )
         self.context.activity.count_outcomes(zip((pending.outcome for pending in batch), names, strict=True))
-        self._leases.drop(*(pending.held for pending in batch))
+        self._drop(*(pending.held for pending in batch))
         if logger.isEnabledFor(logging.INFO):
             for pending, outcome in zip(batch, names, strict=True):
                 self._log_end(pending, outcome)
@@ -354,11 +381,57 @@ class Completer(Service):
 
     def _refuse(self, pending: _Pending) -> None:
         if pending.held.monitor.lost.is_set():
-            self._leases.drop(pending.held)
+            self._drop(pending.held)
             return
         metrics.increment("tenantfair_fences_lost_total", operation="finish")
         pending.held.monitor.lost.set()
-        self._leases.drop(pending.held)
+        self._drop(pending.held)
         lease = pending.held.lease
         message = "Run %s is no longer this worker's; its result was dropped"
         self.log.warning("fence_lost", message, lease.run_id, **run_facts(lease))
+
+
+class LargeCompleter(Completer):
+    """Stores large outcomes one at a time, and lets the tenants take turns.
+
+    The thread of each counts as busy until then. So their memory is bounded, and a tenant whose outcomes
+    pile up gets no further thread of the reserve.
+    """
+
+    name = "large-completer"
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context)
+        # The tenants that have outcomes here, the next to be served first.
+        self._turns: list[str | None] = []
+
+    def _end(self, held: HeldLease) -> None:
+        self._leases.note_ended(held)
+
+    def _drop(self, *settled: HeldLease) -> None:
+        for held in settled:
+            self._leases.end(held)
+            held.has_thread = False  # after an error, a lease may be dropped again
+        super()._drop(*settled)
+
+    def _gather(self) -> None:
+        """Wait for no further outcome."""
+
+    def _take(self) -> list[_Pending]:
+        now, waiting = time.monotonic(), dict.fromkeys(pending.tenant_id for pending in self._queue)
+        new = [tenant for tenant in waiting if tenant not in self._turns]
+        self._turns = new + [tenant for tenant in self._turns if tenant in waiting]
+        due = (pending for pending in self._queue if pending.not_before <= now)
+        first = min(due, key=lambda pending: self._turns.index(pending.tenant_id))
+        self._queue.remove(first)
+        self._turns.sort(key=lambda tenant: tenant == first.tenant_id)
+        return [first]
+
+    def _deadline(self, batch: Sequence[_Pending], factor: int) -> AbstractContextManager[object]:
+        # Not `WorkerConnections.deadline()`, to which a statement that takes a second is a stall.
+        own, connection = self.context.connections, self.context.database.connection
+        seconds = own.deadline_seconds * (factor + size_of(batch[0].outcome) / _BYTES_PER_DEADLINE)
+        return Deadline(lambda: connection.connection, seconds, patience=own.patience)
+
+    def _report(self, error: Exception) -> None:
+        """Stop no claim: the outcome itself may be the cause. The other services notice an outage."""

@@ -279,6 +279,7 @@ class Dispatcher(Service):
                 queues=config.queues,
                 reserve=demand - self._lendable,
                 ahead=self._is_ahead,
+                leaves_large=True,
             )
         self._needs_threads = batch.call.needs_threads
         if demand == 1:
@@ -330,10 +331,6 @@ class Dispatcher(Service):
         else:
             for held in surplus:
                 self._completer.give_back(held)
-        if batch.to_give_back:
-            # The next claims ask only for free threads, so a large payload is read when it can be used.
-            self._ahead.pause()
-            self._completer.requeue(context.leases.take(batch.to_give_back, have_threads=False))
         for run in batch.poisoned:
             with context.connections.deadline(DISPATCHER):
                 report_poisoned(logger, run, self.config.worker_id, using=self.config.using)

@@ -26,8 +26,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
+from tenantfair import frameworks
+from tenantfair.claim.records import Lease
 from tenantfair.core.errors import bounded
-from tenantfair.execution import execute, leftovers
+from tenantfair.execution import execute, large_payloads, leftovers
 from tenantfair.execution.isolation import SharedCaches, ThreadLocalWatch, has_running_loop
 from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.task import TaskSessions
@@ -279,6 +281,15 @@ class Executor:
 
     def _attempt(self, job: _Job, slot: _Slot) -> Outcome:
         held = job.held
+        # Another framework looks at the arguments before it is decided where its task runs.
+        if (
+            held.lease.lacks_payloads
+            and not held.lease.is_late
+            and frameworks.is_foreign(held.lease.task_path)
+        ):
+            if not isinstance(whole := large_payloads.completed(held.lease, job.using), Lease):
+                return whole
+            held.lease = whole
         if self.isolator.wants(held.lease):
             self._idle.make_room()
             return self.isolator.run(held, job.completer.context, self._generation)

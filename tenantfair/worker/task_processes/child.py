@@ -35,6 +35,7 @@ from tenantfair.execution.sessions.task import TaskSessions, running
 from tenantfair.metrics import store
 from tenantfair.runs import Outcome
 from tenantfair.runs.attempts.progress import Report
+from tenantfair.runs.outcomes import stripped
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.system import allocator
 from tenantfair.worker.system.exit import crash
@@ -115,7 +116,7 @@ class Child:
         is_used_up = self._attempts == setup.max_tasks or (
             setup.max_rss and allocator.size_above(setup.max_rss)
         )
-        return messages.Ended(outcome, store.take(), must_exit, bool(is_used_up))
+        return messages.Ended(stripped(outcome), store.take(), must_exit, bool(is_used_up))
 
     def _execute(self, order: Order) -> Outcome:
         monitor, setup, using = self._monitor, self._setup, order.using

@@ -42,6 +42,7 @@ class CallControl:
         "_was_stopped",
         "_was_warned",
         "asked_at",
+        "awaited",
         "deadline",
         "delay",
         "has_waited",
@@ -71,6 +72,8 @@ class CallControl:
         self.delay: Callable[[], float] | None = None
         # Whether the log has said that it waits for a connection.
         self.has_waited = False
+        # The alias of the database whose full server it waits for now.
+        self.awaited: str | None = None
         # Its shared event loop is given up, because another task blocks it.
         self.is_stranded = False
         # The identifier of the task's thread, while the call lasts. On a shared event loop it may have none.

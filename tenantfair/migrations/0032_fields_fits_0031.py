@@ -1,7 +1,8 @@
-"""Adds a column for the schedule that a periodic task had when a worker last read it."""
+"""Adds columns for a periodic task's last schedule, and for the full databases that runs wait for."""
 
 from django.db import migrations, models
 
+from tenantfair.migrations._locks import lock_with_parking
 from tenantfair.migrations._operations import ForwardOnly
 
 
@@ -9,5 +10,7 @@ class Migration(ForwardOnly):
     dependencies = [("tenantfair", "0031_functions_fits_0029")]
 
     operations = [
+        lock_with_parking(),
         migrations.AddField("periodictask", "last_schedule", models.TextField(editable=False, null=True)),
+        migrations.AddField("workerstatus", "awaited", models.JSONField(editable=False, null=True)),
     ]

@@ -53,6 +53,8 @@ class WorkerStatus(DerivedState):
     reserve = models.IntegerField(_("reserved threads"), db_default=0)
     # The ids of the runs that it executes, as text.
     run_ids = models.JSONField(_("runs"), default=list)
+    # By run id, the alias of another database whose full server the run waits for.
+    awaited = models.JSONField(null=True, editable=False)
     # Null if the worker only polls.
     is_listening = models.BooleanField(_("listening"), null=True)
     is_draining = models.BooleanField(_("draining"), default=False)

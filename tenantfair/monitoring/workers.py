@@ -65,6 +65,7 @@ class Status:
     busy: int
     reserve: int
     run_ids: list[UUID]
+    awaited: Mapping[str, str]
     is_listening: bool | None
     is_draining: bool
     settings_digest: str
@@ -74,6 +75,7 @@ class Status:
 def report(status: Status, *, uptime: timedelta, using: str) -> bool:
     """Write a worker's row, and return whether the worker has been asked to drain."""
     params = vars(status) | {"uptime": uptime, "retention": json.dumps(dict(status.retention))}
+    params["awaited"] = json.dumps(status.awaited)
     return send_report(Database(using), "worker_report", params) == (True,)
 
 

@@ -23,6 +23,7 @@ from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import batches, rows
 from tenantfair.moving.route import Route, end_leases, state_of, transaction_on
 from tenantfair.runs.enqueuing import unique_keys
+from tenantfair.runs.reading import pages
 from tenantfair.runs.states import IS_FINISHED, IS_UNCLAIMED, UNFINISHED, ids_in_states
 
 SHIPMENT_SIZE: Final = 200
@@ -231,7 +232,8 @@ def _deliver_members(route: Route, shipment: dict[str, Any], reset: rows.Row) ->
 
 def _copy_runs(route: Route, ids: Sequence[int], reset: rows.Row) -> None:
     for chosen in rows.chunks(ids, rows.WHOLE_ROWS):
-        _insert_runs(route.target_database, [row | reset for row in rows.export(_runs(route, chosen))])
+        for page in pages.by_size(_runs(route, chosen).order_by("pk").values_list("pk", pages.STORED_BYTES)):
+            _insert_runs(route.target_database, [row | reset for row in rows.export(_runs(route, page))])
 
 
 def _missing(route: Route, ids: Sequence[int]) -> list[int]:

@@ -15,6 +15,7 @@ from tests.benchmarks.fleet import fleet, full, sizing
 from tests.benchmarks.fleet_changes import changes
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.monitoring import by_task, lateness
+from tests.benchmarks.payloads import payloads
 from tests.benchmarks.report import Row, ratio
 from tests.benchmarks.rivals import start_redis
 from tests.benchmarks.wide import turns, ways, wide
@@ -433,6 +434,7 @@ _WORKERS = (
     pool,
     idle,
     isolation,
+    payloads,
 )
 _LOGS = {
     "light-logs": partial(logs.compare, cases=logs.LIGHT),

@@ -213,7 +213,7 @@ def test_a_statement_stores_a_bounded_number_of_bytes():
 
 
 def test_the_members_of_a_batch_are_read_a_few_at_a_time_if_they_are_large(monkeypatch):
-    monkeypatch.setattr("tenantfair.runs.batches.reading._PAGE_BYTES", 6000)
+    monkeypatch.setattr("tenantfair.runs.reading.pages._PAGE_BYTES", 6000)
     members = [runs.NewRun(task=repeat, args=[LARGE, number], tenant_id="big") for number in range(5)]
     batch_id, pages = runs.enqueue_batch(members), []
 

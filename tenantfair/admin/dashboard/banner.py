@@ -109,12 +109,13 @@ def _of_workers(problem: Problem, links: Links, headline: str, detail: str) -> A
 
 def _server_wait(problem: Problem, links: Links) -> Alert:
     waits_for = problem.waits_for or "lock"
-    headline = server_waits.sentence(waits_for, problem.waiting_sessions)
+    headline = server_waits.sentence(waits_for, problem.waiting_sessions, problem.full_database)
     waited = _("A run has waited for %s.") % _span(problem) if problem.wait else ""
     # An application's name can be a worker's id.
     is_named = problem.lock_holder and links.access.may_view(WorkerStatus)
     cause = _("Held by: %s") % problem.lock_holder if is_named else ""
-    return _alert(problem, headline, f"{waited} {server_waits.advice(waits_for)}".lstrip(), "", "", cause)
+    advice = server_waits.advice(waits_for, problem.full_database)
+    return _alert(problem, headline, f"{waited} {advice}".lstrip(), "", "", cause)
 
 
 def _no_worker(problem: Problem, links: Links) -> Alert:

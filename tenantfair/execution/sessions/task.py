@@ -136,6 +136,7 @@ class TaskSessions:
 
         def on_wait(reason: str) -> None:
             if reason:
+                self._control.awaited = connection.alias
                 waiting.log_once(self._lease, self._control, connection.alias, reason)
                 self.store.discard()
                 if self._turns:
@@ -147,16 +148,19 @@ class TaskSessions:
         # Django itself waits for a pool.
         seconds = max(_HOLDER_SECONDS, connection.pool.timeout if reuse.is_pooled(connection) else 0)
         holds_one = any(each.connection and _server(each) == _server(connection) for each in self.opened)
-        return waiting.until_connected(
-            connect_unless_redirected,
-            target,
-            self._control,
-            # With jitter, so that the first to give up lets the others go on.
-            seconds=jittered(seconds) if holds_one else waiting.PATIENCE_SECONDS,
-            goes_first=holds_one,
-            is_timed=not is_common,
-            on_wait=on_wait,
-        )
+        try:
+            return waiting.until_connected(
+                connect_unless_redirected,
+                target,
+                self._control,
+                # With jitter, so that the first to give up lets the others go on.
+                seconds=jittered(seconds) if holds_one else waiting.PATIENCE_SECONDS,
+                goes_first=holds_one,
+                is_timed=not is_common,
+                on_wait=on_wait,
+            )
+        finally:
+            self._control.awaited = None
 
     def _take_back(self, connection: Any) -> None:
         try:

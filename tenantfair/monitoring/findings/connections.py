@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
+
+from django.utils import translation
 
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
@@ -11,6 +14,7 @@ from tenantfair.execution.sessions import pools
 from tenantfair.models import WorkerStatus
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Problem, Thresholds
+from tenantfair.runs.explanation import server_waits
 
 # For claims, heartbeats and notifications, and one that outcomes, maintenance and reports share.
 _OWN_CONNECTIONS: Final = 4
@@ -27,8 +31,19 @@ class WorkerSize(NamedTuple):
 
 
 def scarce(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find a limit on connections that the live workers can nearly fill, or that is nearly filled."""
-    if figures.among is None and (problem := shortage(live_workers(figures.using), figures.using)):
+    """Find a limit on connections that the live workers can nearly fill, or that is nearly filled.
+
+    The full server of another database comes first: only the tasks that wait for it show that.
+    """
+    if figures.among is not None:
+        return
+    if wait := server_waits.most_awaited(figures.capacity.awaited().values()):
+        kind, count, alias = wait.waits_for, wait.sessions, wait.full_database
+        with translation.override(None):
+            message = f"{server_waits.sentence(kind, count, alias)} {server_waits.advice(kind, alias)}"
+        found = Problem("connections_scarce", count, 0, message)
+        yield replace(found, waits_for=kind, waiting_sessions=count, full_database=alias)
+    elif problem := shortage(live_workers(figures.using), figures.using):
         yield problem
 
 

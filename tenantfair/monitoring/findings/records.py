@@ -203,6 +203,8 @@ class Problem:
     waits_for: WaitsFor | None = None
     waiting_sessions: int = 0
     lock_holder: str = ""
+    # The alias whose server is full, if that is not the database of the runs.
+    full_database: str = ""
 
     @property
     def is_warning(self) -> bool:

@@ -61,9 +61,9 @@ def _restated(problem: Problem, wait: ServerWait) -> Problem:
     with translation.override(None):
         parts = [
             _SYMPTOMS[problem.kind].format(value=problem.value, name=problem.name),
-            server_waits.sentence(wait.waits_for, wait.sessions),
+            server_waits.sentence(wait.waits_for, wait.sessions, wait.full_database),
             wait.holder and f"It is held by: {wait.holder}.",
-            server_waits.advice(wait.waits_for),
+            server_waits.advice(wait.waits_for, wait.full_database),
         ]
     blameless = replace(problem, held_by=None, has_long_runs=False, slowdown=0, locked_by="")
     return replace(
@@ -72,4 +72,5 @@ def _restated(problem: Problem, wait: ServerWait) -> Problem:
         waits_for=wait.waits_for,
         waiting_sessions=wait.sessions,
         lock_holder=wait.holder,
+        full_database=wait.full_database,
     )

@@ -6,11 +6,10 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
-from itertools import accumulate
 from typing import Final, Literal, get_args
 from uuid import UUID
 
-from django.db.models import Func, IntegerField, Q, QuerySet
+from django.db.models import Q, QuerySet
 
 from tenantfair import databases, placement
 from tenantfair.core import values
@@ -20,7 +19,7 @@ from tenantfair.models import Batch, Run
 from tenantfair.models.batches import BATCH_STATE
 from tenantfair.quantities import shown
 from tenantfair.runs.outcomes import UNSET
-from tenantfair.runs.reading import RunView, views
+from tenantfair.runs.reading import RunView, pages, views
 from tenantfair.runs.reading.owners import Owner, owned_by
 from tenantfair.runs.states import STATE_EXPRESSION, State
 
@@ -30,14 +29,6 @@ _COUNTS: Final = ("unfinished", "completed", "failed", "cancelled")
 _STORED: Final = ("batch_id", "stage", *_COUNTS, "stage_error", "enqueued_at", "finished_at")
 _MOVE: Final = ("moving_from", "moving_to")
 _PAGE_ROWS: Final = 500
-# A page also ends after this many stored bytes. Those cost no read, but may be a hundredth of the payloads.
-_PAGE_BYTES: Final = 2**18
-_PAYLOADS: Final = ("args", "kwargs", "state", "result", "pending_signals", "errors")
-_STORED_BYTES: Final = Func(
-    *(Func(name, function="pg_column_size") for name in _PAYLOADS),
-    function="greatest",
-    output_field=IntegerField(),
-)
 _BUCKETS: Final = 1_024
 _LAST_STAGE: Final = 2**31 - 1
 
@@ -228,9 +219,8 @@ def _pages(database: Database, batch_id: UUID, runs: QuerySet[Run]) -> Iterator[
     last = 0
     while True:
         with plans.index_scans_only(database.alias), plans.without_sorts(database.alias):
-            rows = list(runs.filter(pk__gt=last).values_list("pk", _STORED_BYTES)[:_PAGE_ROWS])
-            ahead = accumulate((size for _, size in rows), initial=0)
-            ids = [pk for (pk, _), size in zip(rows, ahead, strict=False) if size < _PAGE_BYTES]
+            rows = list(runs.filter(pk__gt=last).values_list("pk", pages.STORED_BYTES)[:_PAGE_ROWS])
+            ids = next(pages.by_size(rows), [])
             page = views(runs.filter(pk__gt=last, pk__lte=ids[-1])) if ids else []
         yield from page
         if len(ids) == len(rows) < _PAGE_ROWS:

@@ -122,6 +122,8 @@ class Explanation:
     waiting_sessions: int | None = None
     # The session that holds that lock. No sentence names it.
     lock_holder: str | None = None
+    # The alias whose server is full, if that is not the database of the runs.
+    full_database: str | None = None
 
     @property
     def sentence(self) -> str:
@@ -205,7 +207,7 @@ class Explanation:
 
 def without_server_wait(why: Explanation) -> Explanation:
     """Return `why` without what it says about the server's sessions, which is not for a customer."""
-    return replace(why, waits_for=None, waiting_sessions=None, lock_holder=None)
+    return replace(why, waits_for=None, waiting_sessions=None, lock_holder=None, full_database=None)
 
 
 def _usual_advice(why: Explanation) -> str:
@@ -221,7 +223,7 @@ def _advice_for_obstacle(why: Explanation) -> str:
     if why.is_read_only:
         return str(READ_ONLY_ADVICE)
     if why.waits_for:
-        return server_waits.advice(why.waits_for)
+        return server_waits.advice(why.waits_for, why.full_database)
     if why.locked_by is not None:
         return str(LOCK_ADVICE)
     if why.held_by_cancelled:
@@ -252,7 +254,7 @@ def _sentences(why: Explanation) -> Iterator[str]:
     elif why.waits_for:
         if why.reason == "running":
             yield from _reason(why)
-        yield server_waits.sentence(why.waits_for, why.waiting_sessions or 0)
+        yield server_waits.sentence(why.waits_for, why.waiting_sessions or 0, why.full_database)
     elif why.locked_by is not None:
         yield _("An open transaction locks the tenant.")
     else:

@@ -26,6 +26,8 @@ class WorkerLoad(NamedTuple):
     # Its queues with a rate. The claim may keep a further thread from borrowers for each one's next token.
     rated_queues: int = 0
     worker_id: str = ""
+    # The id of each run that waits for the full server of another database, with that database's alias.
+    awaited: tuple[tuple[str, str], ...] = ()
 
     @property
     def kept(self) -> int:
@@ -55,6 +57,10 @@ class Capacity:
     def idle_reserve(self) -> int:
         """How many of the workers' free threads are reserved."""
         return sum(min(each.reserve, max(each.threads - each.busy, 0)) for each in self.workers)
+
+    def awaited(self, queue: str | None = None) -> dict[str, str]:
+        """Return by run id the other databases whose full servers the workers of `queue` wait for."""
+        return dict(pair for each in self.serving(queue) for pair in each.awaited)
 
     def shares_workers(self, queue: str | None, other: str) -> bool:
         """Return whether a worker of `queue` also serves `other`."""
@@ -89,11 +95,12 @@ def read_capacity(using: str | None = None) -> Capacity:
     workers = WorkerStatus.objects.using(databases.get(using).alias).claiming()
     limits = Subquery(Policy.objects.filter(pk=1, share="slots").values("queue_limits"))
     loads = []
-    for worker_id, names, threads, busy, reserve, limited in workers.values_list(
-        "worker_id", "queues", "threads", "busy", "reserve", limits
+    for worker_id, names, threads, busy, reserve, limited, awaited in workers.values_list(
+        "worker_id", "queues", "threads", "busy", "reserve", limits, "awaited"
     ):
         queues = None if names is None else frozenset(names)
         rated = {name for name, limit in (limited or {}).items() if "rate" in limit}
         count = len(rated & (queues or rated))
-        loads.append(WorkerLoad(queues, threads, busy, reserve, rated_queues=count, worker_id=worker_id))
+        load = WorkerLoad(queues, threads, busy, reserve, rated_queues=count, worker_id=worker_id)
+        loads.append(load._replace(awaited=tuple((awaited or {}).items())))
     return Capacity(tuple(loads))

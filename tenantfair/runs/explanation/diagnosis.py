@@ -287,11 +287,15 @@ def _with_server_wait(why: Explanation, capacity: Capacity, database: Database) 
     if cause == "behind_own_runs":
         cause = capacity.cause(why.queue, why.tenant_id or TENANTLESS_SCOPE)
     waits = server_waits.read_server_waits(database, capacity)
-    held = server_waits.Held(why.tenant_id or TENANTLESS_SCOPE, why.queue, cause, why.due_at)
+    held = server_waits.Held(why.tenant_id or TENANTLESS_SCOPE, why.queue, cause, why.due_at, why.run_id)
     if not (wait := server_waits.in_the_way(waits, held, capacity, database)):
         return why
     return replace(
-        why, waits_for=wait.waits_for, waiting_sessions=wait.sessions, lock_holder=wait.holder or None
+        why,
+        waits_for=wait.waits_for,
+        waiting_sessions=wait.sessions,
+        lock_holder=wait.holder or None,
+        full_database=wait.full_database or None,
     )
 
 

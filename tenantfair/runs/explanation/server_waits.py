@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
+from uuid import UUID
 
 from django.db import DatabaseError, ProgrammingError, transaction
 from django.db.models.functions import Now
@@ -36,6 +38,8 @@ class ServerWait(NamedTuple):
     holder: str = ""
     # Whether it holds up the workers' own statements, whatever their tasks do.
     blocks_workers: bool = False
+    # The alias whose server is full, if that is not the database of the runs.
+    full_database: str = ""
 
 
 def read_server_waits(database: Database, capacity: Capacity | None = None) -> list[ServerWait]:
@@ -73,6 +77,7 @@ class Held(NamedTuple):
     queue: str | None = None
     cause: str | None = None
     since: datetime | None = None
+    run_id: UUID | None = None
 
 
 def in_the_way(
@@ -85,18 +90,29 @@ def in_the_way(
     """
     full = next((each for each in waits if each.waits_for == "connection"), None)
     if held.cause == "running":
-        return full
+        alias = capacity.awaited().get(str(held.run_id))
+        return most_awaited([alias]) if alias else full
     workers = capacity.serving(held.queue)
     if held.cause in {"workers_full", "at_cap"}:
         threads = sum(each.busy for each in workers)
     else:
         threads, full = sum(each.threads for each in workers) if held.cause == "awaiting_turn" else 0, None
-    if held.cause == "at_cap" and waits:
+    awaited = capacity.awaited(held.queue) if held.cause in {"workers_full", "at_cap"} else {}
+    if held.cause == "at_cap" and (waits or awaited):
         own = Run.objects.using(database.alias).filter(IS_CLAIMED, scope_key=held.scope_key)
-        threads = own[:threads].count() or threads
+        if ids := set(map(str, own.values_list("run_id", flat=True)[:threads])):
+            threads, awaited = len(ids), {run_id: awaited[run_id] for run_id in ids & awaited.keys()}
+    if 2 * len(awaited) > threads:
+        full = most_awaited(awaited.values())
     least = max(threads // 2 + 1, 2) if threads else math.inf
     found = next((each for each in waits if each.blocks_workers or each.sessions >= least), full)
     return found or (ServerWait("disk") if _lacks_space(held, database) else None)
+
+
+def most_awaited(aliases: Iterable[str]) -> ServerWait | None:
+    """Return the wait for the full database that is named most often."""
+    first = Counter(aliases).most_common(1)
+    return ServerWait("connection", first[0][1], full_database=printable(first[0][0])) if first else None
 
 
 def _lacks_space(held: Held, database: Database) -> bool:
@@ -117,8 +133,12 @@ def _lacks_space(held: Held, database: Database) -> bool:
     return False
 
 
-def sentence(waits_for: WaitsFor, sessions: int) -> str:
+def sentence(waits_for: WaitsFor, sessions: int, full_database: str | None = None) -> str:
     """Return what the sessions wait for, in the active language."""
+    if full_database:
+        return _("The server of the database %s is full, so tasks wait for a connection.") % repr(
+            full_database
+        )
     if waits_for == "standby":
         return _("Commits wait for a synchronous standby.")
     if waits_for == "disk":
@@ -131,8 +151,10 @@ def sentence(waits_for: WaitsFor, sessions: int) -> str:
     return text % number_format(sessions, force_grouping=True)
 
 
-def advice(waits_for: WaitsFor) -> str:
+def advice(waits_for: WaitsFor, full_database: str | None = None) -> str:
     """Return what ends the wait, in the active language."""
+    if full_database:
+        return _("Raise its limit on connections, or give those tasks a time limit.")
     if waits_for == "standby":
         return _("Bring the standby back. Workers then go on by themselves.")
     if waits_for == "disk":

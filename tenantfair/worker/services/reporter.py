@@ -125,6 +125,7 @@ class Reporter(Service):
 
     def _status(self) -> workers.Status:
         config, context = self.config, self.context
+        running = context.leases.unconcluded()
         return workers.Status(
             id=self._id,
             worker_id=config.worker_id,
@@ -136,7 +137,13 @@ class Reporter(Service):
             busy=config.concurrency - context.threads.free,
             # An idle lender keeps a thread only from its first claim.
             reserve=context.threads.kept if config.part != "lender" or context.threads.pool.is_busy else 0,
-            run_ids=[held.lease.run_id for held in context.leases.unconcluded()],
+            run_ids=[held.lease.run_id for held in running],
+            # Whoever reads the report can ask its own database whether that is full.
+            awaited={
+                str(held.lease.run_id): alias
+                for held in running
+                if (alias := held.monitor.control.awaited) and alias != config.using
+            },
             is_listening=self._listener.hears.is_set() if self._listener else None,
             is_draining=context.state.dispatcher_wakeup.is_stopped or context.state.misfit is not None,
             settings_digest=self._settings_digest,

@@ -21,6 +21,7 @@ from tenantfair.models import Run
 from tenantfair.monitoring import activity
 from tenantfair.runs import Outcome, Released
 from tenantfair.runs.attempts.isolating import Harm
+from tenantfair.runs.reading import pages
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases
@@ -63,7 +64,7 @@ class Settler:
         context.connections.probe()
         with context.config.naming_database(), context.connections.for_project(using):
             found = Run.objects.using(using).filter(run_id__in=[row.run_id for row in rows])
-            leases = {run.run_id: _lease(run) for run in found}
+            leases = {run.run_id: _lease(run) for run in found.defer(*pages.PAYLOADS)}
             pairs = [(row, leases[row.run_id]) for row in rows if row.run_id in leases]
             # All marks first, because a run that is given back can start elsewhere at once.
             for row, lease in pairs:
@@ -118,10 +119,11 @@ def _lease(run: Run) -> Lease:
         "has_waited_out": False,
         "progress": None,
         "attempt": run.claim_attempts,
-        "signals": run.pending_signals,
         "abandons": run.claim_abandons,
         # Only the claim knew these two, and no outcome depends on them.
         "work_class": "admitted_ready",
         "eligible_at": run.claimed_at,
     }
+    # A report of a timeout reads the payloads, and no other outcome needs them.
+    renamed |= dict.fromkeys([*pages.PAYLOADS, "signals", "worker_ids"])
     return Lease._make(renamed[name] if name in renamed else getattr(run, name) for name in Lease._fields)

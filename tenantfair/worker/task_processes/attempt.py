@@ -107,6 +107,8 @@ class ProcessAttempt:
                 self._held.monitor.meter.latest = message
             case messages.Location(text):
                 self._held.location = text
+            case messages.Awaited(alias):
+                self._held.monitor.control.awaited = alias
             case messages.Outage(states):
                 errors = ExceptionGroup("", list(map(_driver_error, states)))
                 self._child.send(self._held.monitor.excuses(errors))

@@ -66,6 +66,7 @@ class Child:
         self._is_busy = self._is_timed = self._must_cut_off = False
         self._reported: Report | None = None
         self._report_at = 0.0
+        self._awaited: str | None = None
 
     def serve(self) -> None:
         """Make attempts until the worker is done with this process."""
@@ -200,7 +201,7 @@ class Child:
             case Order():
                 self._monitor = LeaseMonitor(excuses=self._is_excused)
                 self._monitor.control.on_deadline = self._on_deadline
-                self._is_busy, self._reported = True, None
+                self._is_busy, self._reported, self._awaited = True, None, None
                 self._orders.put(message)
             case Request.DRAIN:
                 self._monitor.draining.set()
@@ -218,6 +219,9 @@ class Child:
 
     def _watch(self) -> None:
         monitor, control, now = self._monitor, self._monitor.control, time.monotonic()
+        if (awaited := control.awaited) != self._awaited:
+            self._awaited = awaited
+            self._send_during_attempt(messages.Awaited(awaited))
         if not control.is_calling:
             return
         must_stop = monitor.lost.is_set() or control.is_overdue or (self._must_cut_off and control.cut_off())

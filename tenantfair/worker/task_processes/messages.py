@@ -86,6 +86,12 @@ class Location(NamedTuple):
     text: str
 
 
+class Awaited(NamedTuple):
+    """From the process: the database whose full server its task waits for, or None once that is over."""
+
+    alias: str | None
+
+
 class Outage(NamedTuple):
     """From the process: the task's database errors. The worker answers whether an outage excuses them."""
 

@@ -1,9 +1,11 @@
 """The table of what a neighbour does. Each function returns while the neighbour's work is still unfinished.
 
 Where a worker's maintenance serves both tenants, the bystander asks last and must not be served last.
+`scene.send()` and `scene.keep_up()` give a task the form of the set-up: a coroutine, or a Celery task.
 """
 
 from datetime import timedelta
+from functools import partial
 
 from django.db import transaction
 from django.db.models import Max
@@ -13,16 +15,25 @@ from tenantfair import policy, runs
 from tenantfair.db import Database
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.runs.upkeep.expiring import expire_in_batches
-from tests.long.bystander.tasks import debounced, misbehave, overrun, pausable, watched, work
+from tests.long.bystander.tasks import LARGEST, debounced, misbehave, overrun, pausable, query, watched, work
+from tests.support.db.refusals import allow
 from tests.support.db.rows import result
 from tests.support.db.threads import in_django_thread
 
 NEIGHBOUR, BYSTANDER = "neighbour", "other"
 THREADS = 20
+IN_THREADS = ("defaults", "loop")
 TABLE = {}
 
 
-def row(function):
+def row(function=None, *, flags=(), restarts=None):
+    """Add a row, whose worker gets `flags`.
+
+    `restarts` has the set-ups in which other runs may start again, each with the manual's words for that.
+    """
+    if function is None:
+        return partial(row, flags=flags, restarts=restarts)
+    function.flags, function.restarts = flags, restarts or {}
     TABLE[function.__name__] = function
     return function
 
@@ -47,25 +58,44 @@ def last(rows, column):
 
 @row
 def computes(scene):
-    flood(scene.size, misbehave, "compute")
+    scene.send(scene.size, misbehave, "compute")
     scene.until_starts(scene.lent)
 
 
 @row
 def hangs(scene):
-    flood(scene.size, work, scene.never)
+    scene.send(scene.size, work, scene.never)
     scene.until_starts(scene.lent)
+
+
+@row(
+    restarts=dict.fromkeys(
+        IN_THREADS, "The other runs of the process may then start again, but they don't fail."
+    )
+)
+def crashes(scene):
+    scene.keep_up(3, misbehave, "crash")
+    scene.until(lambda: sum(bool(line["child"]) for line in scene.starts(NEIGHBOUR)) > 3, "it is isolated")
+
+
+@row(flags=["--max-rss=160MB"])
+def leaks_memory(scene):
+    scene.keep_up(2, misbehave, "leak")
+    scene.until(lambda: len(scene.ledger.processes()) > scene.processes, "a process is replaced")
 
 
 @row
 def cancels_and_resubmits(scene):
     hangs(scene)
-    for number in range(THREADS + scene.size // 200):
+    # In a pool, each cancel costs the start of a process.
+    for number in range(2 if scene.is_pool else THREADS + scene.size // 200):
         held = scene.until(lambda: [*of(NEIGHBOUR).exclude(claim_token=None)], "a run is claimed")
         scene.cancel(held)
         if number < THREADS + 5:  # the further rounds of the full size can outlast the grace
             assert "is stopped by force" not in scene.worker.said()
-    scene.worker.until_said("its task may go on for CANCEL_GRACE")
+    scene.worker.until_said(
+        "no longer this worker's" if scene.is_pool else "its task may go on for CANCEL_GRACE"
+    )
 
 
 @row
@@ -89,8 +119,42 @@ def snoozes_waits_and_yields_for_ever(scene):
 
 @row
 def sends_large_arguments(scene):
-    flood(scene.size // 20, work, scene.never, "x" * 250_000)
+    scene.send(scene.size // 20, work, scene.never, "x" * 250_000)
     scene.until_starts(scene.lent)
+
+
+@row
+def has_the_largest_arguments(scene):
+    scene.keep_up(3, work, None, "x" * LARGEST)
+    scene.until_completions(3)
+
+
+@row
+def has_the_largest_results(scene):
+    scene.keep_up(3, misbehave, "return much")
+    scene.until_completions(3)
+
+
+@row
+def has_the_largest_states(scene):
+    flood(3, misbehave, "save much")
+    scene.until(of(NEIGHBOUR).filter(checkpoint_seq__gt=1).exists, "a state is read and saved again")
+
+
+@row
+def meets_a_full_database(scene):
+    """With three more tenants, so that the reserve is full too."""
+    for tenant in (NEIGHBOUR, "second", "third", "fourth"):
+        scene.send(scene.size // 4, query, "reports", tenant=tenant, timeout=2)
+        scene.until_starts(1, tenant)
+    scene.worker.until_said("waits for a connection to 'reports'")
+
+
+@row
+def needs_two_connections(scene):
+    allow(scene.role, 4)
+    scene.send(scene.size, query, "reports", "archive")
+    scene.until_completions(4)
 
 
 @row

@@ -1,16 +1,41 @@
 """The tasks of the bystander and of its neighbour."""
 
 import asyncio
+import os
+import signal
 import threading
 import time
+from types import SimpleNamespace
 
+from asgiref.sync import sync_to_async
+from celery import Celery
 from django.contrib.auth.models import User
+from django.db import connections
 
 from tenantfair import task
+from tenantfair.tenants import current_tenant
 from tests.long.processes import ledger
 from tests.long.processes.tasks import pass_gate
 
 LOCAL = threading.local()
+LEAKED = []
+# The default limit of a payload, less room for what surrounds it.
+LARGEST = 2**24 - 2**14
+
+app = Celery("neighbours", broker="tenantfair://", backend="tenantfair://", set_as_current=False)
+
+
+@task(takes_context=True)
+async def as_coroutine(context, name, *args):
+    """Do what the task `name` of this module does."""
+    return await sync_to_async(globals()[name].func)(context, *args)
+
+
+@app.task(name="as_celery_task", bind=True)
+def as_celery_task(self, name, *args):
+    """Do what the task `name` of this module does. It must need no more of its context than the ledger."""
+    context = SimpleNamespace(run_id=self.request.id, tenant_id=current_tenant(), attempt=0, still_owner=bool)
+    return globals()[name].func(context, *args)
 
 
 @task(takes_context=True, retry_limit=0)
@@ -44,6 +69,15 @@ def misbehave(context, how):
             case "compute":
                 while True:
                     sum(range(1000))
+            case "crash":
+                os.kill(os.getpid(), signal.SIGKILL)
+            case "leak":
+                LEAKED.extend(b"x" * 2**25 for _ in range(len(LEAKED) < 4))
+                return None
+            case "return much":
+                return "x" * LARGEST
+            case "save much":
+                context.yield_(state="x" * LARGEST)
             case "fail":
                 raise ValueError
             case "wait":
@@ -60,7 +94,14 @@ def misbehave(context, how):
                 loop = asyncio.new_event_loop()
                 loop.close()
                 asyncio._set_running_loop(loop)  # as Playwright's `start()` does
-        context.snooze(delay="0s")
+        return context.snooze(delay="0s")
+
+
+@task(takes_context=True)
+def query(context, *aliases):
+    with ledger.execution(context):
+        for alias in aliases:
+            connections[alias].cursor().execute("SELECT pg_sleep(0.2)")
 
 
 @task(takes_context=True, timeout=0.2, retry_limit=0)

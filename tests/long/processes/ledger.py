@@ -98,6 +98,10 @@ class Ledger:
     def events(self, event: str) -> list[dict[str, Any]]:
         return [line for line in self.lines() if line["event"] == event]
 
+    def processes(self) -> set[int]:
+        """Return the ids of the processes in which tasks have started."""
+        return {line["child"] or line["pid"] for line in self.events("start")}
+
     def executions(self) -> list[Execution]:
         """Pair each start with the end that the same process wrote for the same attempt at the run.
 

@@ -493,6 +493,7 @@ CREATE TABLE tenantfair_workerstatus (
     settings_digest text,
     retention jsonb,
     reserve integer DEFAULT 0 NOT NULL,
+    awaited jsonb,
     CONSTRAINT tenantfair_workerstatus_pkey PRIMARY KEY (id)
 );
 

@@ -1,4 +1,4 @@
-"""The trial of bad neighbours: whatever one tenant's 200 runs do, five other tenants lose nothing."""
+"""However one tenant's 200 runs crash or freeze a worker, they are found out, and no other run fails."""
 
 import signal
 from collections import Counter

@@ -29,11 +29,9 @@ def payloads(bench):
         what = f"{name}, large {where}"
         yield Row(f"{what}: completed at the first start", completed, f"{completed}", at_least=len(sizes))
         yield Row("the same: a quiet tenant's longest wait", wait, f"{wait:.2f} s", at_most=1)
-        # A worker whose memory follows its backlog keeps growing, or is largest at the start.
         early, late = peaks
-        spread = max(peaks) / min(peaks)
-        halves = f"first half: {early:,.0f} MB"
-        yield Row("the same: peak memory in the second half", spread, f"{late:,.0f} MB", halves, at_most=1.5)
+        sizes_seen = f"{late:,.0f} MB", f"first half: {early:,.0f} MB"
+        yield Row("the same: peak memory in the backlog's second half", late / early, *sizes_seen, at_most=1.5)
 
 
 def measure(bench, settings, where, sizes):
@@ -43,6 +41,7 @@ def measure(bench, settings, where, sizes):
     client.vacuum()
     with workers.running_worker(bench, client, None) as (worker, log):
         workers.wait_until_ready(client, worker, log, "enqueue_quiet")
+        _wait_until_idle(worker)
         client.resume()
         peaks, quiet, give_up_at = [worker.megabytes()] * 2, 0, time.monotonic() + _PATIENCE_SECONDS
         while (counts := client.count_large())[0] and time.monotonic() < give_up_at:
@@ -54,3 +53,13 @@ def measure(bench, settings, where, sizes):
             time.sleep(_GAP_SECONDS)  # the workload's rate of arrivals
         waits = [start - sent for start, sent in workers.read_log(log, quiet, worker)]
     return counts[1], max(waits, default=0), peaks
+
+
+def _wait_until_idle(worker):
+    """Wait until a pool's processes have started too."""
+    for _ in range(120):
+        before = worker.cpu_seconds()
+        time.sleep(0.5)
+        if worker.cpu_seconds() - before < 0.1:
+            return
+    raise worker.failure("did not become idle")

@@ -31,7 +31,7 @@ def payloads(bench):
         yield Row("the same: a quiet tenant's longest wait", wait, f"{wait:.2f} s", at_most=1)
         early, late = peaks
         sizes_seen = f"{late:,.0f} MB", f"first half: {early:,.0f} MB"
-        yield Row("the same: peak memory in the backlog's second half", late / early, *sizes_seen, at_most=1.5)
+        yield Row("the same: peak memory in the second half", late / early, *sizes_seen, at_most=1.5)
 
 
 def measure(bench, settings, where, sizes):

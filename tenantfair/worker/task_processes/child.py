@@ -26,7 +26,7 @@ from tenantfair.db import sqlstates
 from tenantfair.execution import LeaseMonitor, UnknownTask, execute, leftovers
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.interrupting import interrupt, interrupt_softly
-from tenantfair.execution.isolation import SharedCaches
+from tenantfair.execution.isolation import SharedCaches, has_running_loop
 from tenantfair.execution.leftovers import processes
 from tenantfair.execution.resolve import find_task
 from tenantfair.execution.sessions import pools
@@ -117,7 +117,9 @@ class Child:
         is_used_up = self._attempts == setup.max_tasks or (
             setup.max_rss and allocator.size_above(setup.max_rss)
         )
-        return messages.Ended(stripped(outcome), store.take(), must_exit, bool(is_used_up))
+        # Beside an event loop that the task has left running, no later task could make a query.
+        is_spoilt = has_running_loop() and not os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE")
+        return messages.Ended(stripped(outcome), store.take(), must_exit, bool(is_used_up or is_spoilt))
 
     def _execute(self, order: Order) -> Outcome:
         monitor, setup, using = self._monitor, self._setup, order.using

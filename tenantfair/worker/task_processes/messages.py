@@ -106,5 +106,5 @@ class Ended(NamedTuple):
     counters: dict[Key, float]
     # The task's threads must end with the process, before the outcome is stored.
     must_exit: bool
-    # It has reached `max_tasks` or `max_rss`.
+    # It has reached `max_tasks` or `max_rss`, or can serve no other task.
     is_used_up: bool

@@ -159,8 +159,12 @@ def needs_two_connections(scene):
 
 @row
 def leaves_things_on_its_threads(scene):
-    flood(scene.size, misbehave, each=lambda number: {"args": [("litter", "leave a loop")[number % 2]]})
-    scene.until_starts(3 * THREADS)
+    ways = ["litter", "leave a loop"]
+    if scene.is_pool:
+        scene.cite("running/deploy.md", "module globals and thread-locals, one after another")
+        ways.remove("litter")
+    flood(scene.size, misbehave, each=lambda number: {"args": [ways[number % len(ways)]]})
+    scene.until_starts(scene.processes + 2 if scene.is_pool else 3 * THREADS)
     assert not of(NEIGHBOUR).filter(failures__gt=0).exists()
     assert "the worker failed around" not in scene.worker.said()
 

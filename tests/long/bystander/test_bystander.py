@@ -81,6 +81,10 @@ class Scene(Stage):
     def until_completions(self, count):
         self.until(lambda: of(NEIGHBOUR).filter(status="completed").count() >= count, "its runs complete")
 
+    def cite(self, page, words):
+        """Name the words of the manual that make this cell an exception."""
+        assert words in (DOCS / page).read_text()
+
     def starts(self, tenant):
         return [line for line in self.ledger.events("start") if line["tenant"] == tenant]
 
@@ -146,7 +150,7 @@ def assert_bystander_is_served(scene, neighbour, column):
     ] == []
     started = [line["run"] for line in scene.starts(BYSTANDER)]
     if exception := neighbour.restarts.get(column):
-        assert exception in (DOCS / "sharing/guarantees.md").read_text()
+        scene.cite("sharing/guarantees.md", exception)
         started = list(dict.fromkeys(started))
     assert Counter(started) == {str(run.run_id): 1 for run in of(BYSTANDER)}
     assert [run_id for run_id in started if run_id in keyed] == keyed

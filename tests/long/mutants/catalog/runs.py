@@ -31,7 +31,9 @@ MUTANTS = (
         "fence-state",
         "An outcome that saves state needs the current checkpoint number.",
         PythonFunction(
-            "tenantfair.runs.attempts.finishing._row", "lease.checkpoint_seq if saves else None", "None"
+            "tenantfair.runs.attempts.finishing._row",
+            "None if state is None else lease.checkpoint_seq",
+            "None",
         ),
         "runs/attempts/test_fences.py::test_saved_state_is_fenced_by_its_number_too",
     ),

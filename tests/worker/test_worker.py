@@ -21,7 +21,7 @@ from tenantfair.exceptions import SchemaMismatch
 from tenantfair.models import Run
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, Worker, default_worker_id
 from tenantfair.worker.runtime import Runtime
-from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.completer import Completer, LargeCompleter
 from tenantfair.worker.services.dispatcher import Dispatcher, _Pause
 from tenantfair.worker.services.executor import Executor
 from tenantfair.worker.services.heartbeat import Heartbeat
@@ -353,7 +353,7 @@ def test_a_lease_that_cannot_be_started_is_released_and_claimed_again(
     assert count("tenantfair_worker_events_total", event="launch_error") == 1
 
 
-@pytest.mark.parametrize("service", [Heartbeat, Completer, Dispatcher, Listener])
+@pytest.mark.parametrize("service", [Heartbeat, Completer, LargeCompleter, Dispatcher, Listener])
 def test_a_worker_one_of_whose_threads_has_died_ends_and_says_so(
     service: type, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -362,7 +362,7 @@ def test_a_worker_one_of_whose_threads_has_died_ends_and_says_so(
     def die(self: Any) -> None:
         raise SystemExit("as a host's database backend may")
 
-    for other_service in (Heartbeat, Completer, Dispatcher, Listener):
+    for other_service in (Heartbeat, Completer, LargeCompleter, Dispatcher, Listener):
         # Who leaves by 1 leaves them where they are.
         monkeypatch.setattr(other_service, "run", lambda self: test_ends.wait(60))
     monkeypatch.setattr(service, "run", die)

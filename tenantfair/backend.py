@@ -345,7 +345,7 @@ class TenantFairBackend(BaseTaskBackend):
             # The framework copies the arguments whole, however large they are.
             payloads.require_bounded(args, what="args")
             payloads.require_bounded(kwargs, what="kwargs")
-            result: AnyTaskResult = RunResult(
+            result: Any = RunResult(
                 task=task,
                 id="",
                 status=TaskResultStatus.READY,
@@ -368,7 +368,7 @@ class TenantFairBackend(BaseTaskBackend):
         except ValueError as error:
             # For example, bytes that are not UTF-8.
             raise InvalidPayload(f"the arguments are not JSON: {error}") from error
-        return result
+        return cast("TaskResult[P, R]", result)
 
 
 def schema_problem() -> str | None:

@@ -49,6 +49,7 @@ FUNCTIONS: Final = {
 # The triggers by table and name, each with its timing. The next release can drop one that is left out.
 TRIGGERS: Final = {
     "tenantfair_absorbed.tenantfair_debounce": "deferred",
+    "tenantfair_handover.tenantfair_place_freed": "",
     "tenantfair_partition.tenantfair_drop_pause_end": "",
     "tenantfair_partition.tenantfair_hold_ended": "",
     "tenantfair_partition.tenantfair_partition_audit": "",
@@ -63,10 +64,13 @@ TRIGGERS: Final = {
     "tenantfair_policy.tenantfair_queues_audit": "",
     "tenantfair_policy.tenantfair_queues_changed": "",
     "tenantfair_run.tenantfair_keyed_run_changed": "",
+    "tenantfair_run.tenantfair_keyed_run_inserted": "",
+    "tenantfair_run.tenantfair_run_cancelled": "",
     "tenantfair_run.tenantfair_run_changed": "",
     "tenantfair_run.tenantfair_run_deleted": "",
     "tenantfair_run.tenantfair_run_ended": "",
     "tenantfair_run.tenantfair_run_inserted": "",
+    "tenantfair_run.tenantfair_run_lost": "",
     "tenantfair_run.tenantfair_run_truncate_guard": "",
     "tenantfair_run.tenantfair_run_truncated": "",
     "tenantfair_run.tenantfair_run_updated": "",
@@ -94,7 +98,10 @@ _OTHER_COLUMNS: Final = {
         *("ring_position", "scope_key", "due_at", "claimed_at", "is_limited"),
         *("recheck_since", "era"),
     ),
-    "tenantfair_handover": ("scope_key", "serial_key", "not_before", "run_id", "claim_token"),
+    "tenantfair_handover": (
+        *("scope_key", "serial_key", "not_before", "run_id", "claim_token", "queue_name", "claimed_by"),
+        *("task_path", "unique_key", "end_key", "batch_id", "due_at", "held_until"),
+    ),
     "tenantfair_era": ("newest", "open", "began", "carried"),
     "tenantfair_cursor": ("queues", "ring_position", "laps", "lap_end", "turn_used"),
     "tenantfair_roster": (
@@ -113,6 +120,7 @@ OTHERS: Final = (
     ("index", "tenantfair_alarm_recheck"),
     ("index", "tenantfair_alarm_ring"),
     ("index", "tenantfair_handover_key"),
+    ("index", "tenantfair_handover_place"),
     ("index", "tenantfair_nudge_era"),
     ("index", "tenantfair_nudge_queue"),
     ("index", "tenantfair_nudge_ring"),

@@ -30,7 +30,8 @@ from tenantfair.sql import install, manifest
 
 # The busiest table comes first, so that the likeliest failure leaves nothing to undo.
 TABLES: Final = tuple(
-    f"tenantfair_{name}" for name in ("run", "schedule", "partition", "policy", "nudge", "alarm", "cursor")
+    f"tenantfair_{name}"
+    for name in ("run", "schedule", "partition", "policy", "nudge", "alarm", "cursor", "handover")
 )
 # Below the 250 ms that a claim waits for a lock, so that the recorder makes no claim fail.
 LOCK_TIMEOUT_MS: Final = 100

@@ -128,8 +128,8 @@ def _completed(database: Database, batch: ClaimBatch, most_bytes: int | None) ->
     if not (bare := [lease for lease in batch.leases if lease.lacks_payloads]):
         return batch
     found = read_payloads(database, bare, most_bytes)
-    if tokens := [lease.claim_token for lease in bare if lease.run_id not in found and lease.key_held_since]:
-        # A cancelled run keeps its serial key until it is known not to execute.
+    if tokens := [lease.claim_token for lease in bare if lease.run_id not in found]:
+        # A cancelled run keeps its place until it is known not to execute.
         database.execute("keep_keys", {"tokens": tokens, "are_executing": False})
     held = [each for each in batch.leases if each.run_id in found or not each.lacks_payloads]
     return replace(batch, leases=[found.get(each.run_id, each) for each in held])

@@ -1,16 +1,18 @@
-"""Adds columns for a periodic task's last schedule, and for the full databases that runs wait for."""
+"""Adds columns for the places of cancelled runs, a periodic task's last schedule, and full databases."""
 
 from django.db import migrations, models
 
 from tenantfair.migrations._locks import lock_with_parking
 from tenantfair.migrations._operations import ForwardOnly
+from tenantfair.sql import install
 
 
 class Migration(ForwardOnly):
     dependencies = [("tenantfair", "0031_functions_fits_0029")]
 
     operations = [
-        lock_with_parking(),
+        lock_with_parking("tenantfair_handover"),
+        migrations.RunSQL(install("places")),
         migrations.AddField("periodictask", "last_schedule", models.TextField(editable=False, null=True)),
         migrations.AddField("workerstatus", "awaited", models.JSONField(editable=False, null=True)),
     ]

@@ -15,6 +15,6 @@ class Migration(migrations.Migration):
     # Going back does nothing here, so that `zero` reaches 0000_all, which drops everything.
     operations = [
         migrations.RunSQL(READ_COMMITTED, migrations.RunSQL.noop),
-        lock_with_parking(),
+        lock_with_parking("tenantfair_handover"),
         migrations.RunSQL(installation(), migrations.RunSQL.noop),
     ]

@@ -17,12 +17,12 @@ class _Lock(migrations.RunSQL):
         super().database_forwards(app_label, schema_editor, from_state, to_state)
 
 
-def lock_with_parking() -> migrations.RunSQL:
+def lock_with_parking(*more: str) -> migrations.RunSQL:
     """Return `lock_beside_workers` for those tables too. Put it first.
 
     Sweeps take the nudges before the policy, and the progress before the runs, so later locks could deadlock.
     """
     mode = "IN ACCESS EXCLUSIVE MODE"
-    tables = "tenantfair_nudge, tenantfair_alarm, tenantfair_progress"
+    tables = ", ".join(["tenantfair_nudge, tenantfair_alarm, tenantfair_progress", *more])
     lock = load("lock_beside_workers").replace(mode, f", {tables} {mode}")
     return _Lock(lock, migrations.RunSQL.noop)

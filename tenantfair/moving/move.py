@@ -22,7 +22,7 @@ from tenantfair.moving import batches, holds, rows, transfer
 from tenantfair.moving.route import Route, listed
 from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED
-from tenantfair.runs.successors import follow_ups, serial_keys
+from tenantfair.runs.successors import follow_ups, places
 from tenantfair.tenants import TenantKey, validate_tenant
 
 _POLL_SECONDS: Final = 0.25
@@ -220,7 +220,7 @@ class _Move:
         route = self.route
         leased = claimed.count()
         # Read second, so that a run which is cancelled meanwhile is not missed.
-        return leased + len(serial_keys.cancelled_holders(route.source_database, route.tenant))
+        return leased + len(places.of_tenant(route.source_database, route.tenant))
 
     def _referring_tables(self) -> list[str]:
         """Return the referring table of each row or batch that a foreign key keeps on the source."""

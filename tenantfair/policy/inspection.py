@@ -50,6 +50,8 @@ class Inspection:
 
     `queue_caps` has its cap in each queue of `QUEUE_CAPS`, and `admitted_by_queue` the runs that count
     towards those. `inactive_queue_caps` has its overrides for queues that are not in `QUEUE_CAPS`.
+
+    `stopping` counts the cancelled runs whose tasks have yet to stop. They count towards the caps.
     """
 
     scope_key: str
@@ -81,6 +83,7 @@ class Inspection:
     queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
     admitted_by_queue: dict[str, int] = field(default_factory=dict, hash=False)
     inactive_queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
+    stopping: int = 0
 
     @property
     def queue_debt(self) -> dict[str, int]:

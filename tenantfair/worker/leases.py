@@ -48,8 +48,8 @@ class HeldLease:
     was_locked_out: bool = False
     # Whether its run is cancelled or deleted, and so has CANCEL_GRACE. Never set without that setting.
     is_cancelled: bool = False
-    # Whether too many cancelled tasks of its tenant still had threads when it was claimed.
-    follows_cancel: bool = False
+    # Whether the heartbeat renews its place once it is lost. That ends if its task is stuck for long.
+    keeps_place: bool = True
     # What the attempt has done to a process. Its tenant is marked before its outcome is stored.
     harm: Harm | None = None
     # Where its task was when `locate()` was last called. For a task process, it is None until that answers.
@@ -214,10 +214,6 @@ class HeldLeases:
         with self._changed:
             begun = [held for held in self._held.values() if held.has_thread]
         return [held for held in begun if not (held.ended or held.concluded.locked())]
-
-    def in_grace(self) -> list[HeldLease]:
-        """Return the cancelled leases whose tasks go on in this process."""
-        return [held for held in self.unconcluded() if held.is_cancelled and held.kill_child is None]
 
     def __len__(self) -> int:
         with self._changed:

@@ -1,30 +1,15 @@
-"""Marks the leases that are no longer this worker's, and keeps cancelled tasks from filling the reserve.
-
-A cancel frees the tenant's slot at once, but with CANCEL_GRACE the task keeps its thread. A tenant that
-cancels and enqueues in a loop would so get every thread. From its second cancelled task on, its next runs are
-isolated instead, because a task process stops at once. One cancel is not worth the memory of those processes,
-unless the next run takes a thread of the reserve.
-"""
+"""Marks the leases that are no longer this worker's."""
 
 from __future__ import annotations
 
-import time
-from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
-from typing import Final
-
-from django.db import Error
 
 from tenantfair import metrics
 from tenantfair.models import Run
 from tenantfair.runs.attempts.leases import held_tokens
 from tenantfair.runs.notifying.log_facts import run_facts
-from tenantfair.worker.connections.availability import DISPATCHER
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
-
-_REFILL_SECONDS: Final = 0.25
 
 
 def check(context: Context, running: Sequence[HeldLease]) -> None:
@@ -48,23 +33,3 @@ def mark(context: Context, lost: Sequence[HeldLease]) -> None:
         if held.is_cancelled and held.kill_child is None:
             message += ". It was cancelled, and its task may go on for CANCEL_GRACE"
         context.log.warning("fence_lost", message, held.lease.run_id, **run_facts(held.lease))
-
-
-def note_cancels(context: Context, claimed: Sequence[HeldLease]) -> None:
-    """Set `follows_cancel` on the leases of a claim, which have their threads but are not launched yet."""
-    settings, threads = context.config.settings, context.threads
-    if not claimed or not settings.has_tenants:
-        return
-    # The heartbeat takes seconds to notice. A claim that only replaces a task that has ended saves the query.
-    if threads.pool.idle < threads.kept or time.monotonic() - threads.pool.last_end > _REFILL_SECONDS:
-        tenants = {held.lease.tenant_id for held in claimed}
-        earlier = set(context.leases.unconcluded()).difference(claimed)
-        if own := [held for held in earlier if held.lease.tenant_id in tenants and not held.is_cancelled]:
-            with suppress(Error), context.connections.deadline(DISPATCHER):  # the next claim reports it
-                check(context, own)
-    cancelling = Counter(held.lease.tenant_id for held in context.leases.in_grace())
-    uses_reserve = threads.board is None and threads.pool.idle < threads.kept
-    for held in claimed:
-        # A lease that was claimed ahead gets no thread of the reserve.
-        is_on_reserve = uses_reserve and held.has_thread
-        held.follows_cancel = cancelling[held.lease.tenant_id] >= (1 if is_on_reserve else 2)

@@ -77,6 +77,7 @@ def test_the_json_document_carries_every_field(initialised: None) -> None:
         "queued_is_exact": True,
         "admitted_ready": 0,
         "admitted_claimed": 2,
+        "stopping": 0,
         "debt": 1,
         "unfinished": 3,
         "admission_epoch": 0,

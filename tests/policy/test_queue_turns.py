@@ -7,6 +7,7 @@ from django.urls import reverse
 
 from tenantfair import doctor, policy, runs
 from tenantfair.claim import claim_due
+from tenantfair.db import Database
 from tenantfair.models import Run
 from tenantfair.policy import QueueLimit
 from tests.support.tasks import echo
@@ -33,6 +34,7 @@ def enqueue(queue, tenants, **options):
 
 def starts_before_a_mail(queue="slow", tenants="a" * 8, **options):
     Run.objects.all().delete()
+    Database("default").raw("DELETE FROM tenantfair_handover")  # the places of those that were claimed
     enqueue(queue, tenants, **options)
     (mail,) = enqueue("mail", tenants[-1])
     count = 0

@@ -88,7 +88,7 @@ class LimitedCall(Moment):
         return bool(uses_all) or self.is_cut_by_cap(name)
 
     def is_cut_by_cap(self, name: str) -> bool:
-        live = sum(row.queue == name for row in self.domain.rows if row.claimed_at and self.is_live(row))
+        live = sum(each.queue == name for each in self.executing())
         return self.shared_room(name) + live == self.domain.queue_limits[name].cap
 
     # Tenants
@@ -96,8 +96,7 @@ class LimitedCall(Moment):
     def running(self, scope: str) -> Counter[str]:
         """Return the live claims of a tenant or group by set."""
         members = self.domain.members(scope) if self.domain.turn_of(scope) == scope else []
-        live = (row for row in self.domain.rows if row.claimed_at and self.is_live(row))
-        sets = (self.set_of(row.queue) for row in live if row.scope in members)
+        sets = (self.set_of(each.queue) for each in self.executing() if each.scope in members)
         return Counter(name for name in sets if name is not None)
 
     def waiting(self, name: str) -> list[str]:

@@ -81,6 +81,14 @@ class Tenant:
         return self.member_turn if queues is None else self.queue_turns.get(queues, self.joined_turn)
 
 
+class Place(NamedTuple):
+    """What a cancelled run keeps. It counts until it is freed, or a claim finds that `until` has passed."""
+
+    scope: str
+    queue: str
+    until: Any
+
+
 class Cursor(NamedTuple):
     position: int = 0
     laps: int = 0
@@ -151,6 +159,7 @@ class Domain:
     alarms: list[Nudge] = field(default_factory=list)
     # Sets of queues. The one served longest ago is first.
     queue_order: list[frozenset[str] | None] = field(default_factory=list)
+    places: list[Place] = field(default_factory=list)
 
     def turn_of(self, scope: str) -> str:
         """Return the tenant whose position takes the turns for `scope`: its parent, or itself."""
@@ -177,7 +186,14 @@ class Domain:
         return self.tenants[scope].queue_caps.get(queue, self.queue_caps[queue])
 
     def admitted(self, *scopes: str, queue: str | None = None) -> int:
-        return sum(row.admitted and row.scope in scopes and queue in (None, row.queue) for row in self.rows)
+        holders = [*(row for row in self.rows if row.admitted), *self.places]
+        return sum(each.scope in scopes and queue in (None, each.queue) for each in holders)
+
+    def expire_places(self, now: Any) -> list[Nudge]:
+        """Do what every call does first, and return the nudges that it leaves."""
+        expired = [each.scope for each in self.places if each.until <= now]
+        self.places = [each for each in self.places if each.until > now]
+        return [Nudge(self.tenants[self.turn_of(scope)].position, scope) for scope in expired]
 
     def order_of_loans(self, running: dict[str, int], count: int) -> Iterator[str]:
         """Yield the taker of each of `count` loans, and add it to `running`, the borrowers' live claims."""
@@ -225,6 +241,11 @@ class Moment:
         """Return whether a claimed run keeps its lease. With manual recovery it does until it is reaped."""
         return self.domain.lease_recovery == "manual" or row.claimed_at >= self.expired_before
 
+    def executing(self) -> list[Row | Place]:
+        """Return the live claims and the places."""
+        claimed = (row for row in self.domain.rows if row.claimed_at is not None and self.is_live(row))
+        return [*claimed, *self.domain.places]
+
     def limit(self, row: Row) -> str | None:
         domain = self.domain
         tenant, parent = domain.tenants[row.scope], domain.tenants[domain.turn_of(row.scope)]
@@ -257,8 +278,7 @@ class Moment:
     def shared_room(self, queue: str) -> int:
         """Return how many runs of a queue may start, for all tenants together."""
         limit = self.domain.queue_limits.get(queue, QueueLimit())
-        claimed = (row for row in self.domain.rows if row.queue == queue and row.claimed_at is not None)
-        slots = limit.cap - sum(map(self.is_live, claimed)) if limit.cap else UNLIMITED
+        slots = limit.cap - sum(each.queue == queue for each in self.executing()) if limit.cap else UNLIMITED
         tokens = (self.now - self.shared_empty_at(queue)) // limit.interval if limit.interval else UNLIMITED
         return max(0, min(slots, tokens))
 
@@ -351,8 +371,7 @@ class Call(Moment):
         if self.domain.share != "slots" or self.domain.tenants[scope].locked:
             return 0
         members = self.domain.members(scope)
-        claimed = (row for row in self.domain.rows if row.scope in members and row.claimed_at is not None)
-        return sum(self.is_live(row) and self.counts(row.queue) for row in claimed)
+        return sum(each.scope in members and self.counts(each.queue) for each in self.executing())
 
     # Turns
 

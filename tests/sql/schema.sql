@@ -138,9 +138,19 @@ CREATE TABLE tenantfair_handover (
     serial_key text COLLATE "C" NOT NULL,
     not_before timestamp with time zone DEFAULT '-infinity'::timestamp with time zone NOT NULL,
     run_id uuid,
-    claim_token uuid
+    claim_token uuid,
+    queue_name text,
+    claimed_by text,
+    task_path text,
+    unique_key text COLLATE "C",
+    end_key text COLLATE "C",
+    batch_id uuid,
+    due_at timestamp with time zone,
+    held_until timestamp with time zone
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
 CREATE INDEX tenantfair_handover_key ON tenantfair_handover USING btree (scope_key, serial_key, not_before);
+CREATE INDEX tenantfair_handover_place ON tenantfair_handover USING btree (((scope_key || ''::text))) WHERE (queue_name IS NOT NULL);
+CREATE TRIGGER tenantfair_place_freed AFTER DELETE ON tenantfair_handover FOR EACH ROW WHEN ((old.queue_name IS NOT NULL)) EXECUTE FUNCTION tenantfair_place_freed();
 
 
 CREATE TABLE tenantfair_nudge (
@@ -270,6 +280,19 @@ CREATE TABLE tenantfair_periodictick (
     CONSTRAINT tenantfair_periodictick_pkey PRIMARY KEY (name)
 );
 CREATE INDEX tenantfair_periodictick_name_99e7d74f_like ON tenantfair_periodictick USING btree (name text_pattern_ops);
+
+
+CREATE TABLE tenantfair_place (
+    scope_key text COLLATE "C",
+    queue_name text,
+    run_id uuid,
+    not_before timestamp with time zone,
+    task_path text,
+    unique_key text COLLATE "C",
+    serial_key text COLLATE "C",
+    end_key text COLLATE "C",
+    batch_id uuid
+);
 
 
 CREATE TABLE tenantfair_policy (
@@ -433,10 +456,13 @@ CREATE UNIQUE INDEX tenantfair_run_unique_key ON tenantfair_run USING btree (uni
 CREATE INDEX tenantfair_run_unsuccessful ON tenantfair_run USING btree (scope_key, status, id) WHERE (status = ANY (ARRAY['failed'::text, 'cancelled'::text]));
 CREATE INDEX tenantfair_run_waiting ON tenantfair_run USING btree (scope_key, id) WHERE (status = 'waiting'::text);
 CREATE TRIGGER tenantfair_keyed_run_changed AFTER DELETE OR UPDATE OF claim_token, moving_to ON tenantfair_run FOR EACH ROW WHEN (((old.unique_key IS NOT NULL) AND (old.finished_at IS NULL) AND (old.moving_to IS NULL))) EXECUTE FUNCTION tenantfair_forget_absorbed();
+CREATE TRIGGER tenantfair_keyed_run_inserted AFTER INSERT ON tenantfair_run FOR EACH ROW WHEN ((new.unique_key IS NOT NULL)) EXECUTE FUNCTION tenantfair_keyed_run_inserted();
+CREATE TRIGGER tenantfair_run_cancelled AFTER UPDATE OF status ON tenantfair_run FOR EACH ROW WHEN (((new.status = 'cancelled'::text) AND (old.claim_token IS NOT NULL))) EXECUTE FUNCTION tenantfair_run_lost();
 CREATE TRIGGER tenantfair_run_changed AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.claim_token IS NULL) AND (new.finished_at IS NULL)) OR (new.claimed_at < old.claimed_at))) EXECUTE FUNCTION tenantfair_run_changed();
 CREATE TRIGGER tenantfair_run_deleted AFTER DELETE ON tenantfair_run REFERENCING OLD TABLE AS old_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_deleted();
 CREATE TRIGGER tenantfair_run_ended AFTER UPDATE OF finished_at, poisoned_at ON tenantfair_run FOR EACH ROW WHEN ((new.on_end IS NOT NULL)) EXECUTE FUNCTION tenantfair_run_ended();
 CREATE TRIGGER tenantfair_run_inserted AFTER INSERT ON tenantfair_run REFERENCING NEW TABLE AS new_runs FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_run_inserted();
+CREATE TRIGGER tenantfair_run_lost AFTER DELETE ON tenantfair_run FOR EACH ROW WHEN ((old.claim_token IS NOT NULL)) EXECUTE FUNCTION tenantfair_run_lost();
 CREATE TRIGGER tenantfair_run_truncate_guard AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_truncate_guard();
 CREATE TRIGGER tenantfair_run_truncated AFTER TRUNCATE ON tenantfair_run FOR EACH STATEMENT EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_run_updated AFTER UPDATE ON tenantfair_run FOR EACH ROW WHEN ((((new.finished_at IS NULL) <> (old.finished_at IS NULL)) OR (new.tenant_id IS DISTINCT FROM old.tenant_id) OR (COALESCE(old.batch_stage, new.batch_stage) IS NOT NULL))) EXECUTE FUNCTION tenantfair_run_updated();
@@ -1006,6 +1032,11 @@ CREATE FUNCTION tenantfair_due_alarms(p_now timestamp with time zone,
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_end_key(p_run_id uuid, p_task text, p_unique_key text, p_serial_key text)
+    RETURNS text
+    LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_end_set_walk(p_call tenantfair_call)
     RETURNS tenantfair_call
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
@@ -1041,6 +1072,12 @@ CREATE FUNCTION tenantfair_eras()
     RETURNS bigint[]
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY DEFINER
     SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_expire_places(p_now timestamp with time zone)
+    RETURNS void
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
     SET search_path=<schema>, pg_temp;
 
 
@@ -1198,6 +1235,16 @@ CREATE FUNCTION tenantfair_hold_ended()
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_hold_successor(p_run_id uuid,
+        p_scope text,
+        p_task text,
+        p_key text,
+        p_due_at timestamp with time zone)
+    RETURNS void
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_holders(p_parent text)
     RETURNS TABLE(scope_key text)
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
@@ -1284,6 +1331,13 @@ CREATE FUNCTION tenantfair_keep_order(p_scope_key text,
 CREATE FUNCTION tenantfair_kept_for_tokens(p_lendable integer, p_request tenantfair_request, p_policy tenantfair_policy)
     RETURNS integer
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_keyed_run_inserted()
+    RETURNS trigger
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp;
 
 
 CREATE FUNCTION tenantfair_lane_heads(p_scope text)
@@ -1643,6 +1697,13 @@ CREATE FUNCTION tenantfair_pending_fold()
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_place_freed()
+    RETURNS trigger
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET enable_seqscan=off
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_placement(p_scope_keys text[])
     RETURNS TABLE(scope_key text,
         moved_to text,
@@ -1895,6 +1956,12 @@ CREATE FUNCTION tenantfair_run_inserted()
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_run_lost()
+    RETURNS trigger
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET search_path=<schema>, pg_temp;
+
+
 CREATE FUNCTION tenantfair_run_sets(p_call tenantfair_call, p_is_ahead boolean)
     RETURNS tenantfair_call
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
@@ -2005,6 +2072,15 @@ CREATE FUNCTION tenantfair_slots_used(p_run tenantfair_run,
         p_limit bigint)
     RETURNS TABLE(used integer, idle integer)
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_spare_places(p_after timestamp with time zone,
+        p_before timestamp with time zone,
+        p_to timestamp with time zone,
+        p_workers text[])
+    RETURNS bigint
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+    SET search_path=<schema>, pg_temp;
 
 
 CREATE FUNCTION tenantfair_spend(p_tenant tenantfair_partition,

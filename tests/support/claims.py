@@ -376,7 +376,7 @@ def clear(session: Session) -> None:
     """Leave the domain as a fresh install has it, but for the next ids and ring positions."""
     session.execute("DELETE FROM tenantfair_run")
     session.execute("DELETE FROM tenantfair_partition")
-    for table in ("nudge", "alarm", "cursor", "roster", "era", "policy"):
+    for table in ("handover", "nudge", "alarm", "cursor", "roster", "era", "policy"):
         session.execute(f"DELETE FROM tenantfair_{table}")
     session.execute("INSERT INTO tenantfair_policy (id) VALUES (1)")
 

@@ -1,8 +1,6 @@
 """A cancelled task gets CANCEL_GRACE, and its tenant cannot fill the reserve meanwhile."""
 
-import math
 from concurrent.futures import Future
-from unittest.mock import Mock
 
 import pytest
 
@@ -11,7 +9,9 @@ from tenantfair.execution.leftovers.attempts import _cancel_blocked_jobs
 from tenantfair.execution.leftovers.owners import Owner
 from tenantfair.worker import lost_leases
 from tenantfair.worker.services.completer import Completer
+from tenantfair.worker.services.heartbeat import Heartbeat
 from tenantfair.worker.services.timeouts import Timeouts
+from tests.runs.successors.test_places import place_ends
 from tests.support.tasks import echo
 from tests.support.worker_parts import hold, worker_context
 
@@ -31,7 +31,6 @@ class Rig:
         runs.enqueue(echo, tenant_id=tenant, **options)
         held = hold(self.context, *claim.claim_due(1, allow_in_transaction=True).leases)
         held.monitor.control.delay = lambda: -self.seconds
-        lost_leases.note_cancels(self.context, [held])
         return held
 
     def lose(self, held, how=runs.cancel):
@@ -80,57 +79,19 @@ def test_a_drain_or_the_time_limit_ends_the_grace(rig, end):
     assert rig.stuck_after(4) == [held]
 
 
-@pytest.mark.parametrize(("tenant", "follows"), [("acme", True), ("globex", False)])
-def test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_does(rig, tenant, follows):
-    rig.start("flood")
-    runs.cancel(rig.start().lease.run_id)
-    rig.context.threads.pool.last_end = math.inf
+@pytest.mark.parametrize("key", ["endpoint", None])
+def test_a_cancelled_task_that_is_stuck_keeps_its_place_only_with_a_serial_key(rig, key):
+    def is_renewed():
+        before = place_ends()
+        Heartbeat(rig.context).renew()
+        return place_ends() > before
 
-    second = rig.start(tenant)
-    rig.lose(second)
+    rig.lose(rig.start(serial_key=key))
 
-    assert second.follows_cancel is follows
-    assert rig.stuck_after(4) == [second] * follows
-
-
-@pytest.mark.parametrize(("reserve", "is_isolated"), [(1, False), (2, True), (3, True)])
-def test_one_cancel_isolates_only_a_run_that_takes_a_reserved_thread(rig, reserve, is_isolated):
-    rig.context.threads.kept = reserve
-    rig.lose(rig.start())
-
-    assert rig.start().follows_cancel is is_isolated
-
-
-def test_one_cancel_isolates_no_run_that_was_claimed_ahead(rig):
-    rig.context.threads.kept = 3
-    rig.lose(rig.start())
-    runs.enqueue(echo, tenant_id="acme")
-    (held,) = rig.context.leases.take(
-        claim.claim_due(1, allow_in_transaction=True).leases, have_threads=False
-    )
-
-    lost_leases.note_cancels(rig.context, [held])
-
-    assert not held.follows_cancel
-
-
-@pytest.mark.parametrize("reserve", ["here", "in another process", "off"])
-def test_after_one_cancel_the_last_thread_is_isolated_only_if_it_is_reserved(rig, reserve):
-    rig.start("flood")
-    rig.lose(rig.start())
-    rig.context.threads.kept = 0 if reserve == "off" else 2
-    if reserve == "in another process":
-        rig.context.threads.board = Mock(read=lambda: Mock(is_idle=False))
-
-    assert rig.start().follows_cancel is (reserve == "here")
-
-
-def test_any_start_that_follows_no_end_finds_a_second_cancel(rig):
-    rig.context.threads.kept = 0
-    rig.lose(rig.start())
-    runs.cancel(rig.start().lease.run_id)
-
-    assert rig.start().follows_cancel
+    rig.stuck_after(3610)
+    assert is_renewed()
+    rig.stuck_after(60)
+    assert is_renewed() is bool(key)
 
 
 @pytest.mark.parametrize("key", ["endpoint", None])

@@ -407,7 +407,9 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
         explanation = replace(explanation, in_front=None)
     if explanation.limited_by in {"parent", "queue_limit"}:
         # These slots and tokens are used by several tenants, of which some may be hidden.
-        explanation = replace(explanation, running=None, idle_slots=None, cap=None, next_token_at=None)
+        explanation = replace(
+            explanation, running=None, idle_slots=None, stopping_slots=0, cap=None, next_token_at=None
+        )
     return replace(
         without_server_wait(explanation),
         held_by=None,

@@ -32,6 +32,7 @@ from tenantfair.admin.tenants.listing import (
     inspection_of,
     load_of,
     queued_text,
+    stopping_text,
 )
 from tenantfair.core.display import printable
 from tenantfair.core.reasons import WORDING
@@ -120,6 +121,8 @@ class TenantColumnsMixin:
         cause = inspection.held_by if load is None else wait and wait.cause
         if cause == "at_cap" and inspection.admitted_claimed < (inspection.cap or 0):
             # The row shows fewer running runs than its cap, so it says why.
+            if inspection.stopping:
+                return with_detail(cause_badge(cause), stopping_text(inspection))
             if wait and wait.is_between_runs:
                 return with_detail(cause_badge(cause), _("its next run is starting"))
             if inspection.admitted_claimed + inspection.admitted_ready < (inspection.cap or 0):

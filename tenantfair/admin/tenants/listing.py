@@ -11,11 +11,12 @@ from django.contrib.admin.views.main import ORDER_VAR
 from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.utils.formats import localize
+from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import monitoring, policy
 from tenantfair.admin.base.access import Access, unless_denied
-from tenantfair.admin.base.counts import bounded_count
+from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.databases import DatabaseChangeList, current_alias
 from tenantfair.admin.base.links import Links, quoted_id
 from tenantfair.db import Database
@@ -171,3 +172,8 @@ class CapFilter(admin.SimpleListFilter):
         if self.value() not in {"override", "default"}:
             raise IncorrectLookupParameters
         return queryset.filter(max_active__isnull=self.value() == "default")
+
+
+def stopping_text(inspection: Inspection) -> str:
+    """Return how many slots the tenant's cancelled tasks keep."""
+    return _("%s cancelled and yet to stop") % number(inspection.stopping)

@@ -26,6 +26,7 @@ from tenantfair.admin.tenants.actions import (
 from tenantfair.admin.tenants.listing import (
     backlog_of,
     inspection_of,
+    stopping_text,
 )
 from tenantfair.models import Partition, Run
 from tenantfair.monitoring import Count
@@ -52,7 +53,8 @@ def summary(access: Access, tenant: Partition) -> dict[str, Any]:
     due = less(backlog_of(inspection), apart.retrying)
     cap = [] if inspection.cap is None else [_("cap %s") % number(inspection.cap)]
     waited = [_("longest for %s") % duration(inspection.oldest_due_wait)] if due else []
-    tiles = [tile("running", inspection.admitted_claimed, *cap), tile("due", due, *waited)]
+    stopping = [stopping_text(inspection)] if inspection.stopping else []
+    tiles = [tile("running", inspection.admitted_claimed, *cap, *stopping), tile("due", due, *waited)]
     if held := apart.held_by_paused_tasks:
         url, details = links.runs(tenant=key, state="scheduled"), [_("counted as scheduled")]
         tiles.append(Tile(_("held by a paused task"), number(held), url, details, is_bad=True))

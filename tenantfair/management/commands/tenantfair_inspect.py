@@ -66,7 +66,7 @@ class Command(DomainCommand):
         count_limit = None if options["exact"] else COUNT_LIMIT
         by_scope = policy.inspect_many(scope_keys, count_limit=count_limit, using=alias)
         inspections = [by_scope[scope_key] for scope_key in scope_keys]
-        header = (*HEADER, "OVER CAP", *OPTION_HEADER, "HELD BY", "UNTIL")
+        header = (*HEADER, "STOPPING", "OVER CAP", *OPTION_HEADER, "HELD BY", "UNTIL")
         table = table_of_used(header, [_cells(inspection) for inspection in inspections], always=len(HEADER))
         text = "\n".join([_summary(default), *domain_lines(default), table])
         return Answer(text, _document(default, inspections))
@@ -99,6 +99,7 @@ def _cells(inspection: Inspection) -> list[object]:
         inspection.admitted_claimed,
         inspection.unfinished,
         None if wait is None else f"{wait:.1f} s",
+        inspection.stopping or None,
         inspection.debt or None,
         *option_cells(inspection, inspection.inactive_queue_caps),
         inspection.held_by,

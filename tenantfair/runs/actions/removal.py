@@ -12,7 +12,6 @@ from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from itertools import count
 from typing import Any, Final
-from uuid import UUID
 
 from django.db import IntegrityError, OperationalError
 from django.db.models import Exists, F, OuterRef, Q, QuerySet
@@ -26,10 +25,11 @@ from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
 from tenantfair.policy.options import CAP, CONFIGURABLE
 from tenantfair.policy.tenants import leave_group
-from tenantfair.runs.actions import bulk, cancelled_tasks, selection
+from tenantfair.runs.actions import bulk, selection
 from tenantfair.runs.attempts.progress import current_meter
 from tenantfair.runs.batches import marking
 from tenantfair.runs.states import CANCEL, IS_CLAIMED, IS_FINISHED, UNFINISHED, in_states
+from tenantfair.runs.successors import places
 from tenantfair.runs.upkeep.pruning import HAS_NO_RUNS, Deletion
 from tenantfair.tenants import TenantKey, Tenantless
 
@@ -237,7 +237,7 @@ class _Removal:
             cancelled=idle,
             deleted=idle + running + self.finished.count(),
             periodic_tasks=self.periodic.count(),
-            running=running + self._count_cancelled_tasks(cancelled_tasks.unreported(self.finished)),
+            running=running + self._count_cancelled_tasks(),
         )
 
     def advance(self, limit: int | None, *, only_runs: bool = False) -> RemovalResult:
@@ -250,13 +250,9 @@ class _Removal:
             # Or cancelling the last member would insert what follows it.
             if marking.mark_cancelled(self.database, self.scope_key) is None:
                 return self.result
-            # Read first, because the runs that this call cancels are idle, however lately they have started.
-            claimed, unreported = self.running.count(), cancelled_tasks.unreported(self.finished)
             self._cancel(limit)
-            running = self.running.count()
-            if running < claimed:  # someone may have cancelled one meanwhile
-                unreported = cancelled_tasks.unreported(self.finished)
-            self._report(running=running + self._count_cancelled_tasks(unreported))
+            # In this order, so that a run which is cancelled meanwhile is not missed.
+            self._report(running=self.running.count() + self._count_cancelled_tasks())
             if not self.result.running:
                 self._delete_runs(limit)
                 self._delete_batches(limit)
@@ -267,10 +263,10 @@ class _Removal:
                 raise
         return self.result
 
-    def _count_cancelled_tasks(self, unreported: set[UUID]) -> int:
+    def _count_cancelled_tasks(self) -> int:
         """Count the cancelled runs whose tasks may still execute. A task does not wait for itself."""
-        found, meter = unreported | cancelled_tasks.reported(self.finished, self.aliases), current_meter()
-        return len(found - {meter and meter.run_id})
+        found, meter = places.of_tenant(self.database, self.scope_key), current_meter()
+        return len(found.keys() - {meter and meter.run_id})
 
     def _exists(self) -> bool:
         return self.partition.exists() or self.periodic.exists() or self.has_runs()

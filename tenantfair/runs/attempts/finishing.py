@@ -40,7 +40,7 @@ from tenantfair.runs.outcomes import (
     Yielded,
     text_of,
 )
-from tenantfair.runs.successors import serial_keys
+from tenantfair.runs.successors import places
 from tenantfair.telemetry.failures import report_failure
 from tenantfair.telemetry.logs import log_safely
 from tenantfair.tenants import TENANTLESS_SCOPE
@@ -116,7 +116,7 @@ def _settle_outcomes(outcomes: Sequence[Outcome], database: Database) -> Settlem
     progress.keep(database, leases.values())
     settled = _settle_parts(database, list(_statements(writes)), leases)
     settled = replace(settled, accepted=settled.accepted | withheld) if withheld else settled
-    _follow_keys(database, [lease for lease in leases.values() if lease.key_held_since], settled)
+    _follow_up(database, list(leases.values()), settled)
     expired = [
         leases[row.run_id] for row in writes if row.kind == "expired" and row.run_id in settled.accepted
     ]
@@ -138,17 +138,15 @@ def _statements(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
         yield writes[start:]
 
 
-def _follow_keys(database: Database, keyed: Sequence[Lease], settled: Settlement) -> None:
-    """Wake the workers of the keys' next runs, and free the keys that cancelled runs have kept until now."""
-    if not keyed:
-        return
-    wakeups.request(database.alias)
+def _follow_up(database: Database, leases: Sequence[Lease], settled: Settlement) -> None:
+    """Wake the workers of the keys' next runs, and free the places that lost runs have kept until now."""
+    if any(each.key_held_since for each in leases):
+        wakeups.request(database.alias)
     held = settled.accepted | settled.busy
-    # The outcomes are stored, so no error may be raised. The keys are free after one lease anyway.
-    with suppress(Error), database.savepoint():
-        serial_keys.report_lost(
-            database, (each for each in keyed if each.run_id not in held), are_executing=False
-        )
+    if lost := [each.claim_token for each in leases if each.run_id not in held]:
+        # The outcomes are stored, so no error may be raised. The places are free after one lease anyway.
+        with suppress(Error), database.savepoint():
+            places.free(database, lost)
 
 
 def _keeping_tokens(outcomes: Iterable[Outcome], database: Database) -> dict[UUID, Outcome]:

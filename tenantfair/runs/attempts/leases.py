@@ -19,6 +19,7 @@ T = TypeVar("T")
 def heartbeat(leases: Sequence[Lease], *, using: str | None = None) -> set[UUID]:
     """Extend `leases`, and return the run ids of those that are still held. The others are lost.
 
+    A cancelled run keeps its place for as long as its lease is passed here, or until its outcome is stored.
     It never waits. If another session has locked a run, its lease is not extended but counts as held.
     """
     return set(extend(leases, using=using))

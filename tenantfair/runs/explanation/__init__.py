@@ -124,6 +124,10 @@ class Explanation:
     lock_holder: str | None = None
     # The alias whose server is full, if that is not the database of the runs.
     full_database: str | None = None
+    # The slots of a full cap or share that cancelled tasks keep until they have stopped.
+    stopping_slots: int = 0
+    # Whether it follows a cancelled run whose task has yet to stop. That run is `in_front`.
+    awaits_stop: bool = False
 
     @property
     def sentence(self) -> str:
@@ -226,6 +230,8 @@ def _advice_for_obstacle(why: Explanation) -> str:
         return server_waits.advice(why.waits_for, why.full_database)
     if why.locked_by is not None:
         return str(LOCK_ADVICE)
+    if why.awaits_stop or (why.stopping_slots and why.stopping_slots == why.running):
+        return _("Wait for the cancelled task to stop. To stop sooner, a task can check should_yield().")
     if why.held_by_cancelled:
         return _("Cancelled tasks still hold the threads. Wait for them to stop, or shorten CANCEL_GRACE.")
     if why.own_runs_in_way:
@@ -257,8 +263,17 @@ def _sentences(why: Explanation) -> Iterator[str]:
         yield server_waits.sentence(why.waits_for, why.waiting_sessions or 0, why.full_database)
     elif why.locked_by is not None:
         yield _("An open transaction locks the tenant.")
+    elif why.awaits_stop:
+        yield _stop(why)
     else:
         yield from _reason(why)
+    if why.stopping_slots:
+        text = ngettext(
+            "%s cancelled task keeps its slot until it has stopped.",
+            "%s cancelled tasks keep their slots until they have stopped.",
+            why.stopping_slots,
+        )
+        yield text % _number(why.stopping_slots)
     if why.last_error == SCHEMA_ERROR_CLASS:
         yield _("It waits until the tenant's schema has its tables.")
     elif why.last_error:
@@ -297,6 +312,9 @@ def _batch(why: Explanation) -> Iterator[str]:
         return
     if why.reason == "finished":
         yield str(BATCH_ENDS[str(why.status)])
+        return
+    if why.awaits_stop and not why.unfinished:
+        yield _stop(why)
         return
     unfinished = why.unfinished or 0
     text = ngettext("The batch has %s unfinished run.", "The batch has %s unfinished runs.", unfinished)
@@ -360,6 +378,12 @@ def _reason(why: Explanation) -> Iterator[str]:
                 yield _("The next start is allowed at %s.") % _time(why.next_token_at)
             if why.resumes_at is not None:
                 yield _("It resumes at %s.") % _time(why.resumes_at)
+
+
+def _stop(why: Explanation) -> str:
+    if why.in_front is None:
+        return _("It waits until a cancelled task has stopped.")
+    return _("It waits until the task of the cancelled run %s has stopped.") % why.in_front
 
 
 def _key(why: Explanation) -> Iterator[str]:

@@ -34,7 +34,7 @@ from tenantfair.runs.outcomes import UNSET
 from tenantfair.runs.reading.owners import Owner, owned_by
 from tenantfair.runs.reading.searching import ERROR_CLASS
 from tenantfair.runs.states import IS_RETRYING, SLICES
-from tenantfair.runs.successors import serial_keys
+from tenantfair.runs.successors import places, serial_keys
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, TenantKey, validate_scope
 
 # Runs ahead are counted up to this number.
@@ -120,7 +120,8 @@ def explain_run_at(now: datetime | None, run_id: UUID, database: Database) -> Ex
     (explanation,) = _with_moves([_explanation(rows[0] | {"abandons": abandons}, "run", capacity)], database)
     if moving_to is not None:
         raise databases.InTransit(run_id, explanation)
-    explanation = _with_obstacle(_with_isolation(now, explanation, database), capacity, database)
+    explanation = _with_places(_with_isolation(now, explanation, database), database)
+    explanation = _with_obstacle(explanation, capacity, database)
     explanation = _with_last_error(_with_server_wait(explanation, capacity, database), database)
     return _with_bound(now, _with_waits([explanation], database)[0], capacity, database)
 
@@ -133,7 +134,8 @@ def explain_tenant_at(now: datetime | None, scope_key: str, database: Database) 
         found := read_as_synchronized(database, lambda: explain_tenant_at(now, scope_key, database))
     ):
         return found
-    explanation = _with_obstacle(_with_isolation(now, explanation, database), capacity, database)
+    explanation = _with_places(_with_isolation(now, explanation, database), database)
+    explanation = _with_obstacle(explanation, capacity, database)
     explanation = _with_last_error(_with_server_wait(explanation, capacity, database), database)
     return _with_bound(now, explanation, capacity, database)
 
@@ -153,6 +155,8 @@ def _explain_batch(batch_id: UUID, database: Database) -> Explanation:
     if why is None or not batch.unfinished:
         reason: Reason = "running" if batch.unfinished or batch.state == "open" else "finished"
         (why,) = _with_moves([Explanation(reason=reason, subject="run", tenant_id=batch.tenant_id)], database)
+        if reason == "running" and (in_front := places.followed_by(database, [batch_id]).get(batch_id)):
+            why = replace(why, awaits_stop=True, in_front=in_front)
     why = replace(
         why,
         subject="batch",
@@ -212,14 +216,19 @@ def _with_key_backlogs(why: Explanation, backlogs: list[KeyBacklog]) -> Explanat
 
 
 def _with_waits(explanations: list[Explanation], database: Database) -> list[Explanation]:
-    """Add the serial keys and timed waits, which the claim does not know."""
+    """Add the serial keys, cancelled tasks and timed waits, which the claim does not know."""
     idle = [each.run_id for each in explanations if each.reason in {"waiting", "scheduled", "poisoned"}]
     columns = ("run_id", "scope_key", "status", "serial_key", "key_held_since", "wake_at", "wait_until")
-    runs = Run.objects.using(database.alias).only(*columns).in_bulk(idle, field_name="run_id")
+    runs = Run.objects.using(database.alias).only(*columns, "unique_key").in_bulk(idle, field_name="run_id")
+    stopping = places.followed_by(
+        database, [key for key, run in runs.items() if run.unique_key or run.serial_key]
+    )
 
     def completed(why: Explanation) -> Explanation:
         if (run := runs.get(why.run_id)) is None:
             return why
+        if run.run_id in stopping:
+            return replace(why, awaits_stop=True, awaits_key=run.awaits_key, in_front=stopping[run.run_id])
         if run.awaits_key:
             in_front = serial_keys.run_in_front(database, run)
             is_held = serial_keys.is_held_for_move(database, run.scope_key)
@@ -243,6 +252,20 @@ def _with_moves(explanations: list[Explanation], database: Database) -> Iterator
         else:
             limited_by = "move" if (each.reason, each.limited_by) == ("paused", "tenant") else each.limited_by
             yield replace(each, limited_by=limited_by, moved_to=row.moved_to, moving_from=row.moving_from)
+
+
+def _with_places(why: Explanation, database: Database) -> Explanation:
+    """Add how many slots of a full cap, or of a used-up share, are kept for cancelled tasks."""
+    if why.reason != "at_cap" and not why.held_by_reserve:
+        return why
+    is_own = why.limited_by not in {"parent", "queue_limit"}
+    stopping = places.count(
+        database,
+        scope_key=why.tenant_id or TENANTLESS_SCOPE if is_own else None,
+        parent=why.parent if why.limited_by == "parent" else None,
+        queue=why.queue if why.limited_by in {"queue", "queue_limit"} else None,
+    )
+    return replace(why, stopping_slots=stopping)
 
 
 def _with_obstacle(why: Explanation, capacity: Capacity, database: Database) -> Explanation:

@@ -14,10 +14,9 @@ from django.db import DatabaseError
 from django.db.models import Q, QuerySet
 
 from tenantfair import databases
-from tenantfair.claim.records import Lease
 from tenantfair.db import Database, plans, sqlstates, wakeups
 from tenantfair.models import Partition, Run
-from tenantfair.runs.successors import tenant_rounds
+from tenantfair.runs.successors import places, tenant_rounds
 
 # The runs behind a holder are counted up to this number.
 BEHIND_LIMIT: Final = 10_000
@@ -49,17 +48,6 @@ def note(database: Database, scope_key: str, keys: list[str], now: datetime | No
     database.execute("retry_handovers", {"scope_key": scope_key, "keys": keys, "now": now})
 
 
-def report_lost(database: Database, leases: Iterable[Lease], *, are_executing: bool) -> None:
-    """Say whether the tasks of lost leases still execute. A cancelled run keeps its key for that long."""
-    if tokens := [lease.claim_token for lease in leases if lease.key_held_since]:
-        database.execute("keep_keys", {"tokens": tokens, "are_executing": are_executing})
-
-
-def cancelled_holders(database: Database, scope_key: str) -> dict[str, UUID]:
-    """Return a tenant's cancelled runs whose tasks may still execute, by their keys."""
-    return dict(database.rows("cancelled_holders", {"scope_key": scope_key}))
-
-
 def in_order(runs: QuerySet[Run], scope_key: str, serial_key: str) -> QuerySet[Run]:
     """Return the unfinished runs of a key from its index, the holder first."""
     of_key = runs.filter(scope_key=scope_key, serial_key=serial_key, finished_at=None)
@@ -83,7 +71,8 @@ def run_in_front(database: Database, run: Run) -> UUID | None:
         runs = in_order(Run.objects.using(database.alias), run.scope_key, key)
         first, held_since = runs.values_list("run_id", "key_held_since").first() or (None, None)
     if held_since is None:
-        first = cancelled_holders(database, run.scope_key).get(key, first)
+        held = places.of_tenant(database, run.scope_key)
+        first = next((run_id for run_id, its_key in held.items() if its_key == key), first)
     return None if first == run.run_id else first
 
 

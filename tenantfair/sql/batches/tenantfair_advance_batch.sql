@@ -15,6 +15,16 @@ BEGIN
     v_batch.stage_error := NULL;
     IF v_batch.cancelled_at IS NULL THEN
         v_has_failed := NOT v_batch.allow_failures AND v_batch.failed + v_batch.cancelled > 0::bigint;
+        IF (CASE
+            WHEN v_has_failed THEN v_batch.reported_at IS NULL AND v_batch.on_failure IS NOT NULL
+            ELSE v_batch.stage < jsonb_array_length(v_batch.stages)
+        END) AND EXISTS (
+            SELECT FROM tenantfair_place WHERE scope_key = v_batch.scope_key AND batch_id = p_batch_id AND not_before > clock_timestamp()
+        ) THEN
+            -- What follows waits for the task of a cancelled member. Each maintenance pass looks again.
+            INSERT INTO tenantfair_handover (scope_key, serial_key, batch_id) VALUES (v_batch.scope_key, '', p_batch_id);
+            RETURN false;
+        END IF;
         WHILE NOT v_has_failed AND v_members = 0 AND v_batch.stage < jsonb_array_length(v_batch.stages) LOOP
             SELECT inserted, refusal, refusal IS NOT NULL INTO v_members, v_batch.stage_error, v_has_failed
             FROM tenantfair_insert_stage(v_batch, v_batch.stage + 1, v_batch.stages -> v_batch.stage);

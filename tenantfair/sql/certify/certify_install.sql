@@ -45,7 +45,7 @@ DECLARE
 BEGIN
     IF TG_RELID <> pg_catalog.to_regclass(TG_TABLE_NAME::text)::oid OR TG_TABLE_NAME::text <> ALL (ARRAY[
         'tenantfair_run', 'tenantfair_schedule', 'tenantfair_partition', 'tenantfair_policy', 'tenantfair_nudge',
-        'tenantfair_alarm', 'tenantfair_cursor'
+        'tenantfair_alarm', 'tenantfair_cursor', 'tenantfair_handover'
     ]) THEN
         RAISE EXCEPTION '% fires for the tables of tenantfair alone', TG_NAME
             USING ERRCODE = 'integrity_constraint_violation';
@@ -108,6 +108,14 @@ BEGIN
                 WHERE at IS NOT NULL
                 GROUP BY scope_key, held, queue_name, at;
             END IF;
+        WHEN 'places' THEN
+            -- To the replay, a place is a claim that never expires.
+            INSERT INTO tenantfair_certify_journal (kind, data)
+            SELECT 'runs', pg_catalog.json_build_array(
+                scope_key, 'claimed', queue_name, timestamptz '8000-01-01 00:00+00',
+                CASE TG_OP WHEN 'INSERT' THEN 1 ELSE -1 END
+            )
+            FROM changed_rows WHERE queue_name IS NOT NULL;
         WHEN 'options' THEN
             INSERT INTO tenantfair_certify_journal (kind, data)
             SELECT 'options', pg_catalog.json_build_array(

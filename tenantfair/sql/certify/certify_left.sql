@@ -16,7 +16,8 @@ WHERE to_regclass('tenantfair_certify_journal') IS NOT NULL
             to_regclass('tenantfair_policy'),
             to_regclass('tenantfair_nudge'),
             to_regclass('tenantfair_alarm'),
-            to_regclass('tenantfair_cursor')
+            to_regclass('tenantfair_cursor'),
+            to_regclass('tenantfair_handover')
         )
             AND starts_with(installed.tgname, 'tenantfair_certify_')
     )

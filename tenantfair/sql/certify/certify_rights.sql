@@ -10,5 +10,6 @@ WHERE relation.oid IN (
     to_regclass('tenantfair_policy'),
     to_regclass('tenantfair_nudge'),
     to_regclass('tenantfair_alarm'),
-    to_regclass('tenantfair_cursor')
+    to_regclass('tenantfair_cursor'),
+    to_regclass('tenantfair_handover')
 )

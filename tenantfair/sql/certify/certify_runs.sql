@@ -8,3 +8,7 @@ FROM (
         OR claim_token IS NOT NULL
 ) AS run
 GROUP BY scope_key, held, queue_name, at
+UNION ALL
+SELECT 'runs', json_build_array(scope_key, 'claimed', queue_name, timestamptz '8000-01-01 00:00+00', count(*))::text
+FROM tenantfair_place
+GROUP BY scope_key, queue_name

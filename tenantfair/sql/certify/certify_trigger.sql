@@ -17,6 +17,8 @@ BEGIN
             ('nudge', 'inserted', 'nudges', 'INSERT', 'REFERENCING NEW TABLE changed_rows'),
             ('nudge', 'deleted', 'nudges', 'DELETE', 'REFERENCING OLD TABLE changed_rows'),
             ('alarm', 'deleted', 'alarm', 'DELETE', 'REFERENCING OLD TABLE old_rows'),
+            ('handover', 'inserted', 'places', 'INSERT', 'REFERENCING NEW TABLE changed_rows'),
+            ('handover', 'deleted', 'places', 'DELETE', 'REFERENCING OLD TABLE changed_rows'),
             ('cursor', 'moved', 'claim', 'INSERT OR UPDATE', 'FOR EACH ROW'),
             ('policy', 'moved', 'claim', 'UPDATE OF scan_ring_position', 'FOR EACH ROW'),
             (

@@ -70,6 +70,9 @@ BEGIN
             p_now := clock_timestamp();
             p_expired_before := p_now - make_interval(secs => (v_locked.policy).lease_seconds);
         END IF;
+        IF EXISTS (SELECT FROM tenantfair_place WHERE not_before <= p_now) THEN
+            PERFORM tenantfair_expire_places(p_now);
+        END IF;
         v_call.request := ROW(
             p_now, tenantfair_cutoff((v_locked.policy).lease_recovery, p_expired_before), least(p_demand, c_max_outcomes),
             p_max_attempts, p_preference, p_queues

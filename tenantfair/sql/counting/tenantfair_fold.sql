@@ -204,7 +204,7 @@ BEGIN
             INTO v_note.ring_position, v_note.is_held
             FROM tenantfair_turn_of(v_note.scope_key) AS turn;
             CONTINUE WHEN NOT FOUND;
-            IF v_note.unfinished_count = 0 THEN
+            IF v_note.unfinished_count = 0 AND NOT EXISTS (SELECT FROM tenantfair_place WHERE scope_key = v_note.scope_key) THEN
                 -- The member has nothing left, but a slot of its group may be free now.
                 v_note.scope_key := v_note.group_key;
             ELSE

@@ -35,5 +35,9 @@ compared AS (
 SELECT batch_id, scope_key, stored, counted
 FROM compared
 WHERE (stored <> counted OR (finished_at IS NULL) <> (counted[1] > 0))
+    -- What follows may be waiting for a place.
+    AND (stored = counted AND finished_at IS NULL AND scope_key IN (
+        SELECT scope_key FROM tenantfair_handovers() WHERE serial_key = ''
+    )) IS NOT TRUE
     AND (%(scopes)s::text[] IS NULL OR scope_key = ANY (%(scopes)s::text[]))
 ORDER BY batch_id

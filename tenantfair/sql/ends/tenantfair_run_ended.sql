@@ -32,10 +32,7 @@ BEGIN
         v_state := 'expired';
     END IF;
     v_run_id := tenantfair_new_run_id();
-    -- Runs with one key are about one object, so their ends keep their order too. The hash bounds the length.
-    v_key := 'end:'::text || left(encode(sha256(textsend(coalesce(
-        NEW.serial_key, NEW.task_path || ' '::text || coalesce(NEW.debounce_key, NEW.unique_key), NEW.run_id::text
-    ))), 'hex'::text), 32);
+    v_key := tenantfair_end_key(NEW.run_id, NEW.task_path, coalesce(NEW.debounce_key, NEW.unique_key), NEW.serial_key);
 
     INSERT INTO tenantfair_absorbed (scope_key, unique_key, task_path, serial_key, run)
     VALUES (NEW.scope_key, v_run_id::text, '', v_key, pg_catalog.jsonb_build_object(
@@ -68,3 +65,14 @@ CREATE OR REPLACE TRIGGER tenantfair_run_ended
     FOR EACH ROW
     WHEN (NEW.on_end IS NOT NULL)
     EXECUTE FUNCTION tenantfair_run_ended();
+
+-- The serial key of the run that follows a run's end. Runs with one key are about one object, so their ends keep their order
+-- too. The hash bounds the length.
+CREATE OR REPLACE FUNCTION tenantfair_end_key(p_run_id uuid, p_task text, p_unique_key text, p_serial_key text)
+    RETURNS text
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_end_key$
+    SELECT 'end:'::text
+        || left(encode(sha256(textsend(coalesce(p_serial_key, p_task || ' '::text || p_unique_key, p_run_id::text))), 'hex'::text), 32)
+$tenantfair_end_key$;

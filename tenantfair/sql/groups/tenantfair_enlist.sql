@@ -79,7 +79,7 @@ BEGIN
     RETURN coalesce(
         (SELECT true FROM tenantfair_run WHERE scope_key = p_scope AND claim_token IS NOT NULL ORDER BY claimed_at LIMIT 1),
         (SELECT true FROM tenantfair_restartable(p_scope, 'infinity', '-infinity') LIMIT 1),
-        false
+        EXISTS (SELECT FROM tenantfair_place WHERE scope_key = p_scope)
     );
 END
 $tenantfair_holds_slots$;

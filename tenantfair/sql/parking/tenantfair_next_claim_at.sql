@@ -42,6 +42,8 @@ BEGIN
                 ORDER BY scope_key, claimed_at LIMIT 1
             )
         );
+    ELSIF EXISTS (SELECT FROM tenantfair_place WHERE not_before <= p_now) THEN
+        RETURN p_now;
     END IF;
 
     IF c_policy.queue_limits <> '{}' THEN

@@ -9,8 +9,8 @@ BEGIN
     IF TG_RELID <> 'tenantfair_schedule'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_schedule alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
-    TRUNCATE tenantfair_nudge, tenantfair_alarm, tenantfair_cursor, tenantfair_roster;
     DELETE FROM tenantfair_handover;
+    TRUNCATE tenantfair_nudge, tenantfair_alarm, tenantfair_cursor, tenantfair_roster;
     -- A restore may follow. The next sweep then opens the eras of the restored rows.
     DELETE FROM tenantfair_era WHERE newest > 0;
     PERFORM set_config('tenantfair.era_' || 'tenantfair_era'::regclass::oid::text, '', true);

@@ -20,6 +20,9 @@ BEGIN
     IF TG_RELID <> 'tenantfair_run'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
+    IF NEW.unique_key IS NOT NULL AND (NEW.wake_at IS DISTINCT FROM OLD.wake_at OR OLD.unique_key IS NULL) THEN
+        PERFORM tenantfair_hold_successor(NEW.run_id, NEW.scope_key, NEW.task_path, NEW.unique_key, NEW.wake_at);
+    END IF;
     IF OLD.finished_at IS NOT NULL OR OLD.serial_key IS NOT NULL AND OLD.key_held_since IS NULL THEN
         -- The fold sees a revived run, and nudges a tenant once for all the keys that it passes on.
         RETURN NULL;

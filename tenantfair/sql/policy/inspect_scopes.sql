@@ -18,9 +18,10 @@ SELECT
     queued.due IS DISTINCT FROM %(count_limit)s::bigint OR inactive.total IS NOT NULL AS queued_is_exact,
     ready.due AS admitted_ready,
     claimed.admitted AS admitted_claimed,
+    places.total AS stopping,
     -- Without a cap there is no debt: greatest() ignores the null.
     greatest(
-        ready.due + ready.early + claimed.admitted - coalesce(partition.max_active, policy.max_active),
+        ready.due + ready.early + claimed.admitted + places.total - coalesce(partition.max_active, policy.max_active),
         0
     ) AS debt,
     coalesce(schedule.unfinished_count, 0) AS unfinished,
@@ -135,6 +136,7 @@ CROSS JOIN LATERAL (
     WHERE scope_key = wanted.scope_key
         AND claim_token IS NOT NULL
 ) AS claimed
+CROSS JOIN LATERAL (SELECT count(*) AS total FROM tenantfair_place WHERE scope_key = wanted.scope_key) AS places
 -- The work that can start first, as the claim judges it; due work comes before future work.
 LEFT JOIN LATERAL (
     SELECT

@@ -24,11 +24,15 @@ BEGIN
         FROM (
             SELECT run.scope_key, array_agg(CASE WHEN p_policy.queue_limits ? run.queue_name THEN run.queue_name ELSE '' END::text)
             FROM (
-                SELECT run.scope_key, run.queue_name FROM tenantfair_run AS run
-                WHERE run.claim_token IS NOT NULL AND run.claimed_at >= p_request.expired_before
-                    AND (run.queue_name = ANY (p_request.queues)) IS NOT FALSE
-                ORDER BY run.scope_key, run.claimed_at
+                (
+                    SELECT run.scope_key, run.queue_name::text FROM tenantfair_run AS run
+                    WHERE run.claim_token IS NOT NULL AND run.claimed_at >= p_request.expired_before
+                    ORDER BY run.scope_key, run.claimed_at
+                )
+                UNION ALL
+                SELECT scope_key, queue_name FROM tenantfair_place
             ) AS run
+            WHERE (run.queue_name = ANY (p_request.queues)) IS NOT FALSE
             GROUP BY run.scope_key
         ) AS tenant (scope_key, sets)
         CROSS JOIN LATERAL (SELECT * FROM tenantfair_turn_of(tenant.scope_key) OFFSET 0) AS turn

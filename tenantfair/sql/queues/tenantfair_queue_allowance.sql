@@ -19,7 +19,7 @@ BEGIN
             SELECT true FROM tenantfair_run AS run
             WHERE run.claim_token IS NOT NULL AND run.claimed_at >= p_expired_before AND run.queue_name = p_queue
             ORDER BY run.scope_key, run.claimed_at
-        ));
+        )) + (SELECT count(*) FROM tenantfair_place WHERE queue_name = p_queue);
     END IF;
     SELECT * INTO room, opens_at, reason
     FROM tenantfair_allowance(

@@ -2,6 +2,7 @@
 --
 -- Locked rows are skipped, so that one open transaction cannot let the batch's other leases expire. They are returned
 -- as not extended if the committed token matches, and the worker retries them. claimed_at never moves back.
+-- The place of a cancelled run is renewed too.
 
 WITH held AS MATERIALIZED (
     SELECT lease.run_id, lease.claim_token
@@ -20,11 +21,18 @@ renewed AS (
     SET claimed_at = greatest(run.claimed_at, clock_timestamp())
     FROM renewable
     WHERE run.id = renewable.id
+),
+kept AS MATERIALIZED (
+    SELECT run.id, run.run_id, run.claim_token
+    FROM held
+    JOIN tenantfair_run AS run
+        ON run.run_id = held.run_id
+        AND run.claim_token = held.claim_token
 )
-SELECT
-    run.run_id,
-    EXISTS (SELECT FROM renewable WHERE renewable.id = run.id) AS extended
-FROM held
-JOIN tenantfair_run AS run
-    ON run.run_id = held.run_id
-    AND run.claim_token = held.claim_token
+SELECT run_id, EXISTS (SELECT FROM renewable WHERE renewable.id = kept.id) AS extended
+FROM kept
+UNION ALL
+-- This returns no row.
+SELECT NULL, NULL
+FROM (SELECT array_agg(claim_token) AS tokens FROM held WHERE claim_token NOT IN (SELECT claim_token FROM kept)) AS lost
+WHERE CASE WHEN tokens IS NOT NULL THEN tenantfair_keep_keys(tokens, true) IS NULL END

@@ -1,5 +1,5 @@
--- Gives the leases that an outage may have aged half a lease, or 30 s at most, to be renewed. Returns their number,
--- those seconds, and their new claimed_at as text.
+-- Gives the leases and places that an outage may have aged half a lease, or 30 s at most, to be renewed. Returns their
+-- number, those seconds, and their new claimed_at as text.
 --
 -- A lease is left alone if it has been spared since its last renewal, or if a worker reported half a lease after that
 -- renewal: the database then took writes, and the holder did not use it.
@@ -28,5 +28,11 @@ spared AS (
     SET claimed_at = (SELECT spared_at FROM bound)
     WHERE id = ANY (ARRAY (SELECT id FROM endangered))
 )
-SELECT count(*), (SELECT extract(epoch FROM grace)::float8 FROM bound), (SELECT to_json(spared_at) #>> '{}' FROM bound)
+SELECT
+    count(*) + coalesce((
+        SELECT tenantfair_spare_places(dead_at, spared_at, spared_at, CASE WHEN NOT %(of_anyone)s::boolean THEN coalesce(%(workers)s::text[], '{}') END)
+        FROM bound
+    ), 0),
+    (SELECT extract(epoch FROM grace)::float8 FROM bound),
+    (SELECT to_json(spared_at) #>> '{}' FROM bound)
 FROM endangered

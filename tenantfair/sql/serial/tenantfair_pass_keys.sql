@@ -64,6 +64,7 @@ BEGIN
             AND NOT EXISTS (
                 SELECT FROM tenantfair_handover WHERE scope_key = v_scope AND serial_key = v_key AND not_before > c_now
             )
+            AND NOT EXISTS (SELECT FROM tenantfair_place WHERE scope_key = v_scope AND end_key = v_key AND not_before > c_now)
         RETURNING queue_name INTO v_queue;
         IF NOT FOUND THEN
             INSERT INTO tenantfair_handover (scope_key, serial_key) VALUES (v_scope, v_key);

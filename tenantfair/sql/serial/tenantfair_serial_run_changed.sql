@@ -27,11 +27,8 @@ BEGIN
     ELSIF OLD.finished_at IS NOT NULL THEN
         RETURN NULL;
     END IF;
-    -- A run that its worker has found expired is cancelled too, but has no start.
-    IF OLD.claim_token IS NOT NULL
-        AND (TG_OP = 'DELETE'::text OR NEW.finished_at IS NULL OR NEW.status = 'cancelled'::text AND NEW.started_at IS NOT NULL)
-    THEN
-        -- The task goes on for a while, so its lease goes on here.
+    IF OLD.claim_token IS NOT NULL AND TG_OP = 'UPDATE'::text AND NEW.finished_at IS NULL THEN
+        -- An interrupted task goes on for a while, so its lease goes on here. A cancelled one has a place.
         INSERT INTO tenantfair_handover (scope_key, serial_key, not_before, run_id, claim_token)
         VALUES (
             OLD.scope_key, OLD.serial_key, OLD.claimed_at + (statement_timestamp() - tenantfair_expired_before()),

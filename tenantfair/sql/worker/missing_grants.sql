@@ -7,6 +7,7 @@ FROM (
         ('tenantfair_nudge', ARRAY['SELECT', 'INSERT', 'DELETE'], 'always'),
         ('tenantfair_alarm', ARRAY['SELECT', 'INSERT', 'DELETE'], 'always'),
         ('tenantfair_cursor', ARRAY['SELECT', 'INSERT', 'UPDATE'], 'always'),
+        ('tenantfair_place', ARRAY['SELECT'], 'always'),
         ('tenantfair_roster', ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE'], 'groups'),
         ('tenantfair_nudge', ARRAY['UPDATE'], 'fifo'),
         ('tenantfair_alarm', ARRAY['UPDATE'], 'fifo'),

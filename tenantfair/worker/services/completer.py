@@ -136,8 +136,8 @@ class Completer(Service):
     def put(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
         """Queue the outcome of a task that ran for `seconds`, and return at once.
 
-        A lease that is known to be lost is dropped instead, unless it has a serial key to free or progress
-        to keep. The heartbeat has counted that loss.
+        A lost lease whose task has not stopped is dropped instead, and its place expires. The heartbeat has
+        counted that loss.
         """
         if self.large and size_of(outcome) > _LARGE_BYTES:
             self.large.put(held, stripped(outcome), seconds)
@@ -149,9 +149,7 @@ class Completer(Service):
             if self._ahead:
                 self.on_free_thread()
         outcome = held.monitor.meter.ending(outcome)
-        has_stopped = not held.monitor.control.is_abandoned
-        is_needed = has_stopped and (outcome.lease.key_held_since or outcome.lease.progress)
-        is_lost = held.monitor.lost.is_set() and not is_needed
+        is_lost = held.monitor.lost.is_set() and held.monitor.control.is_abandoned
         pending = _Pending(held, outcome, seconds)
         with self._changed:
             if not is_lost:

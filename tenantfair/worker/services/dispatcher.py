@@ -37,7 +37,6 @@ from tenantfair.metrics.families import WAIT
 from tenantfair.metrics.store import observe
 from tenantfair.policy import aside
 from tenantfair.runs.notifying.log_facts import run_facts, task_and_queue
-from tenantfair.worker import lost_leases
 from tenantfair.worker.config import logger
 from tenantfair.worker.connections.availability import DISPATCHER, read_only_error
 from tenantfair.worker.context import Context
@@ -321,7 +320,6 @@ class Dispatcher(Service):
         # Hold all before the first starts: tasks that compute leave this thread little time for the others.
         taken = context.leases.take(batch.leases[:count], have_threads=True)
         surplus = context.leases.take(batch.leases[count:], have_threads=False)
-        lost_leases.note_cancels(context, [*taken, *surplus])
         self._executor.expect([*taken, *surplus])
         may_start = time.monotonic() - asked_at <= context.leases.lease_seconds
         have_started = self._launch_all(taken, may_start=may_start)

@@ -22,7 +22,7 @@ from django.db import Error
 from tenantfair import claim, metrics, policy
 from tenantfair.jitter import jittered
 from tenantfair.runs.attempts.leases import extend
-from tenantfair.runs.successors import serial_keys
+from tenantfair.runs.successors import places
 from tenantfair.worker import lost_leases
 from tenantfair.worker.connections.availability import HEARTBEAT
 from tenantfair.worker.context import Context
@@ -120,8 +120,8 @@ class Heartbeat(Service):
         """Renew every lease held now, and mark those that are no longer this worker's."""
         began = time.monotonic()
         self._extend(self._leases.to_renew())
-        lost = (held.lease for held in self._leases.unconcluded() if held.monitor.lost.is_set())
-        serial_keys.report_lost(self.context.database, lost, are_executing=True)
+        lost = [held for held in self._leases.unconcluded() if held.monitor.lost.is_set()]
+        places.renew(self.context.database, (held.lease.claim_token for held in lost if held.keeps_place))
         self._leases.lease_seconds = seconds = policy.get_default(using=self.config.using).lease_seconds
         self._interval = min(self.config.settings.heartbeat_seconds, seconds / _BEATS_PER_LEASE)
         if self.context.watchdog:

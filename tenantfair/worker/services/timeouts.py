@@ -114,6 +114,9 @@ class Timeouts(Service):
             elif not stopping.is_stuck and waited >= grace:
                 stopping.is_stuck = True
                 self._on_stuck(held)
+            elif stopping.is_stuck and waited > self.config.settings.freeze_timeout:
+                # Its tenant must not wait for other tenants' tasks, and those must not be cut off for it.
+                held.keeps_place = held.lease.key_held_since is not None
         if self.context.databases.is_damaged:
             waiting = (held for held in in_threads if held.monitor.control.waits_for_lock)
             self._locked_out = {held: self._locked_out.get(held, now) for held in waiting}
@@ -257,8 +260,7 @@ def _can_leave_loop(held: HeldLease) -> bool:
 
 def _may_go_on(held: HeldLease) -> bool:
     """Return whether a task keeps what is left of its `CANCEL_GRACE`."""
-    # A run that follows a cancel is in a thread only if this worker cannot isolate it.
-    return not (held.monitor.control.is_overdue or held.monitor.draining.is_set() or held.follows_cancel)
+    return not (held.monitor.control.is_overdue or held.monitor.draining.is_set())
 
 
 def _must_stop(held: HeldLease) -> bool:

@@ -22,6 +22,7 @@ from tenantfair.monitoring import activity
 from tenantfair.runs import Outcome, Released
 from tenantfair.runs.attempts.isolating import Harm
 from tenantfair.runs.reading import pages
+from tenantfair.runs.successors import places
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases
@@ -78,6 +79,8 @@ class Settler:
                     (held,) = context.leases.take([lease], have_threads=False)
                     completer.put(held, self._outcome(row, lease, using, most_starts), 0.0)
             context.leases.wait_until_empty(2 * _SECONDS)
+            held_tokens = {lease.claim_token for lease in leases.values()}
+            places.free(context.database, (row.token for row in rows if row.token not in held_tokens))
             completer.stop()
             completer.join(_SECONDS)
             context.activity.seal()

@@ -6,7 +6,6 @@ from collections.abc import Hashable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Final
-from uuid import UUID
 
 from tenantfair import frameworks, metrics
 from tenantfair.claim.records import Lease
@@ -41,7 +40,6 @@ class Isolator:
         self._pool: ProcessPool | None = None
         self._shielded_start = min(_SHIELDED_START, config.settings.max_attempts)
         self._shielded: list[HeldLease] = []
-        self._after_cancel: dict[UUID, HeldLease] = {}
         # By path, whether a task has `isolated=True`, as far as that is known.
         self._requests: dict[str, bool] = {}
 
@@ -67,16 +65,11 @@ class Isolator:
         return ConfigurationError(f"no task process can be started: {error}") if error else None
 
     def shield(self, leases: Iterable[HeldLease]) -> None:
-        """Note the runs that have lost their worker repeatedly, and those that follow a cancel.
+        """Note the runs that have lost their worker repeatedly.
 
         A task process ends with its worker. So while one of the former is here, no run starts in a thread.
         """
-        for token, held in self._after_cancel.copy().items():
-            if held.ended:
-                self._after_cancel.pop(token, None)
         for held in leases:
-            if held.follows_cancel:
-                self._after_cancel[held.lease.claim_token] = held
             if held.lease.work_class == "expired" and held.lease.attempt >= self._shielded_start:
                 self._shielded.append(held)
 
@@ -102,10 +95,7 @@ class Isolator:
     def distrusts(self, lease: Lease) -> bool:
         """Return whether `lease` is to run in a task process whatever its task asks for."""
         return self._pool is not None and (
-            isolating.is_restart(lease)
-            or isolating.mark_of(lease) is not None
-            or lease.claim_token in self._after_cancel
-            or self._is_shielding()
+            isolating.is_restart(lease) or isolating.mark_of(lease) is not None or self._is_shielding()
         )
 
     def run(self, held: HeldLease, context: Context, generation: int) -> Outcome:

@@ -88,11 +88,9 @@ def leaks_memory(scene):
 def cancels_and_resubmits(scene):
     hangs(scene)
     # In a pool, each cancel costs the start of a process.
-    for number in range(2 if scene.is_pool else THREADS + scene.size // 200):
-        held = scene.until(lambda: [*of(NEIGHBOUR).exclude(claim_token=None)], "a run is claimed")
-        scene.cancel(held)
-        if number < THREADS + 5:  # the further rounds of the full size can outlast the grace
-            assert "is stopped by force" not in scene.worker.said()
+    for _ in range(2 if scene.is_pool else THREADS):
+        scene.cancel(of(NEIGHBOUR).exclude(claim_token=None))
+        scene.send(scene.lent, work, scene.never)
     scene.worker.until_said(
         "no longer this worker's" if scene.is_pool else "its task may go on for CANCEL_GRACE"
     )

@@ -399,7 +399,8 @@ def test_a_mixed_batch_is_one_statement_with_one_result_per_run(django_assert_nu
         runs.Abandoned(leases[7], "why"),
         runs.Completed(stale, 1),
     ]
-    with django_assert_num_queries(3):  # a savepoint around it, since this test is a transaction
+    # One more frees the place of the lost run. Each has a savepoint, since this test is a transaction.
+    with django_assert_num_queries(6):
         accepted = runs.finish(batch)
     assert accepted == {lease.run_id for lease in leases[:8]}
     assert [runs.get(lease.run_id).state for lease in leases] == [

@@ -194,7 +194,7 @@ class History:
         return self.chance.sample(runs, min(len(runs), self.chance.choice((1, 1, 2, 5, 100))))
 
     def end_runs(self) -> None:
-        """Do to some runs what their holders or an operator can do."""
+        """Do to some runs what their holders or an operator can do, and let cancelled tasks stop."""
         later = self.now + timedelta(seconds=self.chance.choice((0, 1, 30)))
         completed = _UNADMITTED | {"status": "completed", "finished_at": self.now, "wake_at": None}
         claimed = "claim_token IS NOT NULL"
@@ -215,6 +215,8 @@ class History:
             self.claim_domain.db.execute("DELETE FROM tenantfair_run WHERE id = ANY (%s)", [runs])
         elif runs:
             self.claim_domain.change(*runs, **columns)
+        if name == "complete":
+            self.claim_domain.db.execute("DELETE FROM tenantfair_handover WHERE queue_name = 'default'")
         self.log.append(f"{name} {runs}")
 
     def wake_runs(self) -> None:

@@ -82,6 +82,7 @@ class Checker:
         history, before = self.history, self.domain
         request, (runs, scopes) = history.request(), history.locks()
         history.log.append(f"claim {request}, locked runs {runs} and partitions {scopes}")
+        nudges = self.nudges + before.expire_places(history.now)
         expected = deepcopy(before)
         set_locks(expected, runs, scopes)
         alarms = read_due_alarms(self.db, history.now, history.cutoff, before.budget)
@@ -92,7 +93,7 @@ class Checker:
             expected,
             now=history.now,
             expired_before=history.cutoff,
-            nudges=self.nudges,
+            nudges=nudges,
             alarms=alarms,
             **request,
         )
@@ -110,12 +111,13 @@ class Checker:
         if not is_modelled:
             return
         self.check_rows(found, call, trace)
-        assert self.domain.rows == expected.rows
+        assert (self.domain.rows, self.domain.places) == (expected.rows, expected.places)
         assert self.domain.tenants == expected.tenants
         assert self.domain.cursors == expected.cursors
         assert self.domain.queue_buckets == expected.queue_buckets
         assert self.domain.queue_order == expected.queue_order
         assert sorted(self.nudges) == sorted(call.nudges)
+        self.met["places"] += bool(before.places)
         self.met.update(["claims", call.disposition, *(each.disposition for each in call.inspections)])
         self.met.update("poison" if each.poison else each.work_class for each in call.outcomes)
 
@@ -184,6 +186,7 @@ class Checker:
                 spent["queue", row.queue_name] += run not in late
                 claims = [each.claimed_at for each in self.domain.rows if each.queue == row.queue_name]
                 live = sum(at >= self.history.cutoff for at in claims if at)
+                live += sum(each.queue == row.queue_name for each in self.domain.places)
                 assert live <= (before.queue_limits[row.queue_name].cap or live)
         for bucket in spent.keys() & self.rates.keys():
             interval, burst = self.rates[bucket]
@@ -196,12 +199,8 @@ class Checker:
     def check_who_waits(self, before: model.Domain, call: model.Call, found: Claimed) -> None:
         """Only borrowers wait after a call that has lent, and after an exhausted one only for the reserve."""
         waiting = {self.domain.turn_of(row.scope) for row in self.startable(self.history.now, call.queues)}
-        moment = model.Moment(before, self.history.now, self.history.cutoff)
-        running = Counter(
-            before.turn_of(row.scope)
-            for row in self.domain.rows
-            if row.claimed_at and moment.is_live(row) and call.counts(row.queue)
-        )
+        executing = model.Moment(self.domain, self.history.now, self.history.cutoff).executing()
+        running = Counter(before.turn_of(each.scope) for each in executing if call.counts(each.queue))
         spare = {scope: tenant.weight - running[scope] for scope, tenant in before.tenants.items()}
         has_lent = before.share == "slots" and any(
             spare[before.turn_of(row.scope_key)] < 0 for row in found.leases
@@ -267,14 +266,13 @@ def set_locks(domain: model.Domain, runs: list[int], scopes: list[str]) -> None:
 def admitted_by_limit(domain: model.Domain) -> Counter[tuple[str, int]]:
     """Count the admitted runs under each cap. A key is the cap's name and its value."""
     counts: Counter[tuple[str, int]] = Counter()
-    for row in domain.rows:
-        if row.admitted:
-            tenant = domain.tenants[row.scope]
-            counts[f"tenant {row.scope}", tenant.cap or domain.cap] += 1
-            if row.queue in domain.queue_caps:
-                counts[f"queue {row.queue} of {row.scope}", domain.queue_cap(row.scope, row.queue)] += 1
-            if tenant.group is not None and (cap := domain.tenants[tenant.group].cap):
-                counts[f"group {tenant.group}", cap] += 1
+    for row in (*(row for row in domain.rows if row.admitted), *domain.places):
+        tenant = domain.tenants[row.scope]
+        counts[f"tenant {row.scope}", tenant.cap or domain.cap] += 1
+        if row.queue in domain.queue_caps:
+            counts[f"queue {row.queue} of {row.scope}", domain.queue_cap(row.scope, row.queue)] += 1
+        if tenant.group is not None and (cap := domain.tenants[tenant.group].cap):
+            counts[f"group {tenant.group}", cap] += 1
     return counts
 
 

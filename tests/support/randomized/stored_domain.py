@@ -30,6 +30,7 @@ _ROWS = """
 _CURSORS = "SELECT queues, ring_position, laps, lap_end, turn_used FROM tenantfair_cursor"
 _NUDGES = "SELECT ring_position, scope_key, queue_name FROM tenantfair_nudge"
 _ALARMS = "SELECT ring_position, scope_key FROM tenantfair_alarm"
+_PLACES = "SELECT scope_key, queue_name, not_before FROM tenantfair_handover WHERE queue_name IS NOT NULL"
 # Among alarms of one time, an index returns the rows in their physical order.
 _DUE_ALARMS = """
     (SELECT ring_position, scope_key FROM tenantfair_alarm WHERE due_at <= %s AND recheck_since IS NULL
@@ -72,6 +73,7 @@ def read_domain(
         queue_buckets={name: datetime.fromisoformat(at) for name, at in policy.queue_buckets.items()},
         alarms=[model.Nudge(*row) for row in _tuples(session, _ALARMS)],
         queue_order=[own and frozenset(own) for _, own in map(json.loads, policy.queue_order)],
+        places=sorted(model.Place(*row) for row in _tuples(session, _PLACES)),
     )
 
 

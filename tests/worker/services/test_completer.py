@@ -408,7 +408,7 @@ def test_a_lost_run_does_not_keep_the_outcomes_of_others_waiting(monkeypatch: py
         storing.end(lost)
         until(lambda: len(storing.leases) == 0, "both are gone")
 
-    assert storing.sizes == [1]
+    assert storing.sizes == [2]
 
 
 def test_a_session_that_loses_its_statements_is_replaced_and_prepares_no_more(

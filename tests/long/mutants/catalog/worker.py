@@ -1,6 +1,6 @@
 """Mutants of the heartbeat, of the isolation between tasks, of outages, and of the threads that databases share."""
 
-from tests.long.mutants.mutant import Mutant, PythonFunction, SqlStatement
+from tests.long.mutants.mutant import Mutant, PythonFunction, SqlFunction, SqlStatement
 
 MUTANTS = (
     Mutant(
@@ -32,10 +32,24 @@ MUTANTS = (
         "worker/test_lost_leases.py::test_there_is_no_grace_for_a_run_that_starts_again",
     ),
     Mutant(
-        "cancel-reserve",
+        "place-in-cap",
+        "A cancelled task counts in its tenant's cap until it has stopped.",
+        SqlFunction(
+            "tenantfair_admitted_since",
+            "tenantfair_place WHERE scope_key = p_scope",
+            "tenantfair_place WHERE false",
+        ),
+        "runs/successors/test_places.py::test_a_cancelled_task_keeps_its_slot_until_it_has_stopped[tenant]",
+    ),
+    Mutant(
+        "place-in-share",
         "Cancelled tasks do not fill the reserve.",
-        PythonFunction("tenantfair.worker.lost_leases.note_cancels", "check(context, own)", "pass"),
-        "worker/test_lost_leases.py::test_a_start_on_the_reserve_finds_its_tenants_cancel_before_the_heartbeat_does[acme-True]",
+        SqlFunction(
+            "tenantfair_live_claims",
+            "tenantfair_place WHERE scope_key = p_scope",
+            "tenantfair_place WHERE false",
+        ),
+        "runs/successors/test_places.py::test_cancelling_wins_no_reserved_thread",
     ),
     Mutant(
         "progress-sweep",

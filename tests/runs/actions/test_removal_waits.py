@@ -1,22 +1,21 @@
 """A removal waits for a cancelled task that goes on, and for nothing that has stopped."""
 
 import threading
-from datetime import timedelta
 
 import pytest
 from django.db.models.functions import Now
+from django.utils import timezone
 
 from tenantfair import runs, task
 from tenantfair.models import WorkerStatus
 from tenantfair.worker import Worker
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
-from tests.support.factories import LONG_AGO, policy_in_force, run_in
+from tests.support.factories import LONG_AGO, lease_of, policy_in_force, run_in
 from tests.support.monitoring.worker_rows import report_worker
 from tests.support.worker_parts import running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-NAME = "w" * 70
 steps = threading.Barrier(2, timeout=LONGEST_WAIT_SECONDS)
 
 
@@ -26,21 +25,19 @@ def slow_import():
     steps.wait()
 
 
-@pytest.mark.parametrize(
-    ("age", "is_listed", "worker", "waits"),
-    [
-        (600, True, {}, True),
-        (600, True, {"seen_at": LONG_AGO}, False),
-        (600, False, {}, False),
-        (-5, False, {}, True),
-        (-5, False, {"worker_id": "another"}, False),
-    ],
-)
-def test_the_report_of_its_worker_decides(age, is_listed, worker, waits):
+@pytest.mark.parametrize("task_is", ["executing", "stopped", "of a dead worker"])
+def test_the_place_of_a_cancelled_run_decides(task_is):
     policy_in_force()
-    run = run_in("claimed", last_attempted_at=Now() - timedelta(seconds=age), worker_ids=["old", NAME[:63]])
-    report_worker(**{"worker_id": NAME, "run_ids": [str(run.run_id)] * is_listed} | worker)
+    run = run_in(
+        "claimed",
+        started_at=LONG_AGO,
+        claimed_at=LONG_AGO if task_is == "of a dead worker" else timezone.now(),
+    )
     runs.cancel(run.run_id)
+    if task_is == "stopped":
+        runs.finish([runs.Released(lease_of(run), started=True)])
+
+    waits = task_is == "executing"
     assert runs.remove_tenant("acme", dry_run=True).running == waits
     result = runs.remove_tenant("acme", timeout=0)
     assert (result.running, result.removed) == (waits, not waits)

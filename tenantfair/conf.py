@@ -47,6 +47,8 @@ WITHOUT_TENANT: Final = (
 _LONGEST_RETENTION = 36_525 * 86_400
 # The keys whose default is "auto", which is their field's default with one exception each.
 _AUTOMATIC: Final = frozenset({"KEEP_CONNECTIONS", "DRAIN_TIMEOUT"})
+# The keys whose default another task framework can change. See `frameworks.py`.
+_OF_POOL: Final = frozenset({"POOL", "CONCURRENCY"})
 # The defaults of a project without tenants. It has no neighbour to protect, so only threads limit its runs.
 _WITHOUT_TENANTS: Final = {
     "default_max_active_runs": MAX_CAP,
@@ -119,8 +121,8 @@ class Settings:
     retention: dict[str, float] = field(default_factory=dict, hash=False)
     # By name, the options of each enabled framework, which validates them itself. See `frameworks.py`.
     frameworks: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
-    # The keys whose value is "auto".
-    automatic: frozenset[str] = _AUTOMATIC
+    # The keys whose value is "auto", and those of the pool that are not set.
+    automatic: frozenset[str] = _AUTOMATIC | _OF_POOL
 
     @property
     def has_tenants(self) -> bool:
@@ -268,7 +270,7 @@ def _validated(raw: object) -> Settings:
         values = _WITHOUT_TENANTS | values
     if (aliases := values.get("databases")) and DEFAULT_DB_ALIAS not in aliases:
         values.setdefault("database", aliases[0])
-    settings = Settings(automatic=automatic, **values)
+    settings = Settings(automatic=automatic | (_OF_POOL - raw.keys()), **values)
     _check_combination(settings)
     return settings
 

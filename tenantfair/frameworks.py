@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, Literal
+from typing import Any, Final, Literal
 from uuid import UUID
 
 from django.core.checks import CheckMessage
@@ -28,12 +28,18 @@ __all__ = ["Framework"]
 
 Phase = Literal["started", "stopping", "stopped"]
 
+# Where a framework has chosen processes: how many there are by default, and the most that may be asked for.
+_DEFAULT_PROCESSES: Final = 8
+_MOST_PROCESSES: Final = 20
+
 
 class Framework:
     """What tenantfair asks of another framework. Only `find_task()` has no default."""
 
     # Whether a drain waits for its running tasks, in a project that has set no drain timeout.
     finishes_tasks: bool = False
+    # Whether tasks run in processes, in a project that has chosen no pool.
+    prefers_processes: bool = False
     # The task paths of its own runs that a commit takes back. `testing` leaves them out of what it returns.
     provisional_tasks: Sequence[str] = ()
 
@@ -178,6 +184,36 @@ class Lifecycle:
 def enabled() -> Mapping[str, Framework]:
     """Return the frameworks that the settings enable. Raises `ConfigurationError` if one cannot be loaded."""
     return {name: _load(name) for name in get_settings().frameworks}
+
+
+def default_pool() -> Pool:
+    """Return the pool of a command whose flags choose none."""
+    return "processes" if _chooses_processes() else get_settings().pool
+
+
+def default_concurrency(pool: Pool) -> int:
+    """Return the concurrency of a worker with this pool, unless its options give one."""
+    settings = get_settings()
+    is_default = pool == "processes" and "CONCURRENCY" in settings.automatic and _chooses_processes()
+    return _DEFAULT_PROCESSES if is_default else settings.concurrency
+
+
+def require_chosen_pool(concurrency: int | None = None, workers: int = 1) -> None:
+    """Raise `ConfigurationError` if a number that may be meant for threads would start many processes."""
+    settings = get_settings()
+    if not _chooses_processes() or (concurrency is None and "CONCURRENCY" in settings.automatic):
+        return
+    if (total := (concurrency or settings.concurrency) * workers) > _MOST_PROCESSES:
+        raise ConfigurationError(
+            f"this project's tasks run in processes by default, so the concurrency would start {total} of"
+            f' them. Set {SETTING}["POOL"] to "threads" or "processes"'
+        )
+
+
+def _chooses_processes() -> bool:
+    settings = get_settings()
+    is_open = "POOL" in settings.automatic and not settings.event_loop
+    return is_open and any(framework.prefers_processes for framework in enabled().values())
 
 
 def ignored_keys() -> list[str]:

@@ -78,6 +78,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         if settings.database_for_tenant is not None:
             load_map(settings.database_for_tenant)
         frameworks.enabled()
+        frameworks.require_chosen_pool()
     except ConfigurationError as error:
         return [_error("tenantfair.E001", str(error))]
     messages: list[CheckMessage] = [_warning("tenantfair.W013", each) for each in frameworks.ignored_keys()]

@@ -14,7 +14,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
-from tenantfair import databases
+from tenantfair import databases, frameworks
 from tenantfair.claim.claiming import validate_queues, validate_reserve
 from tenantfair.conf import Pool, Settings, Share, get_settings
 from tenantfair.core import values
@@ -93,7 +93,7 @@ class WorkerOptions:
         aliases = tuple(dict.fromkeys(map(databases.known, filter(None, given)))) or settings.aliases
         filled = {
             "using": aliases[0],
-            "concurrency": self.concurrency or settings.concurrency,
+            "concurrency": self.concurrency or frameworks.default_concurrency(self.pool),
             "interval": _seconds(self.interval, settings.poll_interval, "interval"),
             "drain_timeout": _seconds(self.drain_timeout, settings.drain_timeout, "drain_timeout"),
             "worker_id": self.worker_id or default_worker_id(),

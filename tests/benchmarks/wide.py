@@ -101,7 +101,7 @@ def measure(bench, setup, tenants, way="enqueue_many()"):
 
 def _staged(bench, settings, way, tenants):
     celery = {"APP": f"{_ADAPTER}.app", "TENANT": f"{_ADAPTER}.tenant_of"} if "Celery" in way else None
-    client = bench.quick_start(adapter="ours_wide", CELERY=celery, **settings)
+    client = bench.quick_start(adapter="ours_wide", CELERY=celery, POOL="threads", **settings)
     client.stage(way, tenants)
     client.vacuum()
     return client

@@ -22,6 +22,7 @@ from tenantfair.contrib.celery.rates import rate_problem
 from tenantfair.contrib.celery.tasks import import_tasks
 from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
+from tenantfair.frameworks import default_pool
 from tenantfair.models import Run
 
 _Tasks: TypeAlias = dict[str, Task]
@@ -154,7 +155,7 @@ def _unused_settings(app: Celery) -> Iterator[CheckMessage]:
     for queue in queues.values() if isinstance(queues, dict) else queues:
         if isinstance(queue, Broadcast):
             yield _no_effect(f"The Broadcast queue {queue.alias!r}", "Sending a task there raises an error.")
-    if get_settings().pool == "threads":
+    if default_pool() == "threads":
         yield from _needing_processes(app)
 
 
@@ -208,7 +209,7 @@ def _locks(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
 def _soft_limits(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
     usual = (None, 0, app.conf.task_soft_time_limit)
     names = ", ".join(name for name, task in tasks.items() if task.soft_time_limit not in usual)
-    if names and get_settings().pool == "threads" and options.isolates_soft_limits() is None:
+    if names and default_pool() == "threads" and options.isolates_soft_limits() is None:
         detail = (
             "These tasks have a soft_time_limit, so each running one gets a process, which loads the project"
             f" again and needs as much memory: {names}"

@@ -45,6 +45,8 @@ class CeleryFramework(Framework):
     """Celery on tenantfair."""
 
     finishes_tasks = True
+    # Its tasks start only once, so in threads one tenant's crash would fail the tasks of all others.
+    prefers_processes = True
     provisional_tasks = (PREFIX + cancels.REMINDER,)
 
     def ready(self) -> None:

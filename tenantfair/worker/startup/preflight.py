@@ -68,7 +68,7 @@ def limit_to_pools(config: WorkerConfig) -> WorkerConfig:
 
 def check_task_processes(config: WorkerConfig) -> None:
     """Warn if the settings ask for task processes, which a worker inside another program cannot start."""
-    if config.settings.pool == "processes" and not config.owns_process:
+    if not config.owns_process and frameworks.default_pool() == "processes":
         _warn(config, "POOL is 'processes', but a worker inside a debugger or another program uses threads")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, NoReturn
@@ -14,7 +14,7 @@ from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import Error, connections
 
-from tenantfair import schema
+from tenantfair import frameworks, schema
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError, SchemaMismatch
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNFIT, Worker
@@ -66,7 +66,8 @@ class Roles:
         # A debugger has started this very process, and would lose it.
         can_replace = can_repeat and not commands.is_debugged()
         if supervises := options["processes"] or options["pool"] == "processes" or can_replace:
-            options |= _pool_options(options)
+            with self.exit_codes():
+                options |= _pool_options(options)
         if options["reload"] is None:
             ends_by_itself = options["batch"] or (options["max_tasks"] and not options["processes"])
             options["reload"] = settings.DEBUG and not ends_by_itself
@@ -134,8 +135,11 @@ def _pool_options(options: dict[str, Any]) -> dict[str, Any]:
     """Return the options that depend on the pool. A flag overrides a setting that contradicts it."""
     pool = options["pool"]
     if not (pool or options["event_loop"]):
-        with suppress(ConfigurationError):  # it is reported later, when --reload can wait for a correction
-            pool = get_settings().pool
+        try:
+            pool = frameworks.default_pool()
+        except ConfigurationError:  # it is reported later, when --reload can wait for a correction
+            return {}
+        frameworks.require_chosen_pool(options["concurrency"], options["processes"] or 1)
     if pool != "processes":
         return {}
     return {"pool": pool, "process_max_tasks": options["max_tasks"], "max_tasks": None, "event_loop": False}

@@ -19,6 +19,7 @@ setup_django(
     "tenantfair",
     "tenantfair.backend.TenantFairBackend",
     TENANTFAIR={
+        "POOL": "threads",
         "CELERY": {"APP": f"{celery.__name__}.app", "TENANT": f"{__name__}.tenant_of"},
     },
 )

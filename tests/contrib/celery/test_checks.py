@@ -13,8 +13,8 @@ from tests.contrib.celery.project import note
 
 
 @pytest.fixture(autouse=True)
-def _turns_for_the_second_queue(settings):
-    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_TURNS": ["mail"]}
+def _threads_and_turns_for_the_second_queue(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"POOL": "threads", "QUEUE_TURNS": ["mail"]}
 
 
 def ids(databases=()):

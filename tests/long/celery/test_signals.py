@@ -15,7 +15,7 @@ SET_UP = ["celeryd_init", "worker_init"]
 
 @pytest.fixture
 def stage(make_stage):
-    return make_stage(CELERY={"APP": APP})
+    return make_stage(POOL="threads", CELERY={"APP": APP})
 
 
 def announced(stage):

@@ -11,7 +11,9 @@ APP = "tests.long.processes.celery_tasks.app"
 
 @pytest.fixture
 def stage(make_stage):
-    return make_stage(CELERY={"APP": APP}, STOP_GRACE=1, DEFAULT_MAX_ACTIVE_RUNS=4, MAX_ATTEMPTS=3)
+    return make_stage(
+        POOL="threads", CELERY={"APP": APP}, STOP_GRACE=1, DEFAULT_MAX_ACTIVE_RUNS=4, MAX_ATTEMPTS=3
+    )
 
 
 def send(stage, *calls, tenant="acme"):
@@ -102,7 +104,7 @@ def test_a_task_without_acks_late_that_crashes_fails_with_its_error_callback(sta
 
 
 def test_a_chord_behind_a_chain_goes_on_at_a_cap_of_one_after_a_kill(make_stage):
-    stage = make_stage(CELERY={"APP": APP}, DEFAULT_MAX_ACTIVE_RUNS=1, MAX_ATTEMPTS=3)
+    stage = make_stage(POOL="threads", CELERY={"APP": APP}, DEFAULT_MAX_ACTIVE_RUNS=1, MAX_ATTEMPTS=3)
     members = "[member.si(number, kills_worker=number == 7) for number in range(20)]"
     send(stage, "import celery", f"celery.chain(quiet.si(), celery.group({members}), body.s())()")
     stage.start_worker()

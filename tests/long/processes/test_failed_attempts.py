@@ -7,7 +7,7 @@ MODULE = "tests.long.processes.failing_tasks"
 
 @pytest.mark.parametrize("flag", ["--pool=threads", "--pool=processes", "--event-loop"])
 def test_nothing_is_left_without_a_garbage_collection(make_stage, flag):
-    stage = make_stage(CONCURRENCY=1, LEASE_SECONDS=60, CELERY={"APP": f"{MODULE}.app"})
+    stage = make_stage(CONCURRENCY=1, LEASE_SECONDS=60, POOL="threads", CELERY={"APP": f"{MODULE}.app"})
     stage.enqueue("failing_tasks.send")
 
     assert stage.start_worker("--batch", flag).exit_code() == 0

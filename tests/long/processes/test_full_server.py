@@ -120,7 +120,7 @@ def start_and_fill(stage, monkeypatch, place, connections, workers=1):
     monkeypatch.setenv("PROCESS_KEEPS", "1" * (connections == "kept"))
     stage.tenantfair |= {"DEFAULT_TIMEOUT": 20, "SHARE": "starts", "LEASE_SECONDS": 30}
     if not name:
-        stage.tenantfair["CELERY"] = {"APP": "tests.long.processes.mail_tasks.app"}
+        stage.tenantfair |= {"CELERY": {"APP": "tests.long.processes.mail_tasks.app"}, "POOL": "threads"}
         send(stage, *["app.send_task('mail_and_query', countdown=3600)"] * 12)
     started = [stage.start_worker(f"--concurrency={12 // workers}", *options) for _ in range(workers)]
     stage.until_completed(*stage.enqueue("loop_tasks.apart"))
@@ -179,6 +179,7 @@ def test_one_free_connection_serves_all_that_wait(stage, monkeypatch, place, con
 
 def test_a_celery_task_without_acks_late_waits_before_it_begins(stage):
     stage.tenantfair |= {"CELERY": {"APP": "tests.long.processes.mail_tasks.app"}, "SHARE": "starts"}
+    stage.tenantfair["POOL"] = "threads"
     send(stage, *["app.send_task('mail_once', countdown=3600)"] * 12)
     worker = stage.start_worker("--concurrency=12")
     stage.until_completed(*stage.enqueue("loop_tasks.apart"))

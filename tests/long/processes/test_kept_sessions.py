@@ -26,7 +26,9 @@ def test_a_session_is_reset_between_tenants_and_closed_when_idle(make_stage, fla
 
 
 def test_celery_does_not_close_it(make_stage):
-    stage = make_stage(CONCURRENCY=1, CELERY={"APP": f"{MODULE}.app", "TENANT": f"{MODULE}.tenant_of"})
+    stage = make_stage(
+        CONCURRENCY=1, POOL="threads", CELERY={"APP": f"{MODULE}.app", "TENANT": f"{MODULE}.tenant_of"}
+    )
     sent = stage.manage("shell", "-c", f"from {MODULE} import look_in_celery as t; t.delay(); t.delay()")
     assert sent.returncode == 0, sent.stderr
 

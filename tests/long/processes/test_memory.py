@@ -34,7 +34,7 @@ pytestmark = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs
 @pytest.fixture
 def stage(make_stage):
     slots = {"CONCURRENCY": SLOTS, "DEFAULT_MAX_ACTIVE_RUNS": SLOTS, "RESERVE": 0}
-    return make_stage(CELERY={"APP": APP}, LEASE_SECONDS=60, **slots)
+    return make_stage(POOL="threads", CELERY={"APP": APP}, LEASE_SECONDS=60, **slots)
 
 
 def size_of(worker):

@@ -52,7 +52,7 @@ def test_many_tasks_are_all_counted_in_bounded_series(make_stage):
 
 
 def test_a_celery_task_has_its_celery_name(make_stage):
-    stage = make_stage(METRICS_BY_TASK=True, CELERY={"APP": APP})
+    stage = make_stage(METRICS_BY_TASK=True, POOL="threads", CELERY={"APP": APP})
     send(stage, "app.tasks['celery.accumulate'].delay(1)")
     port = start(stage)
 

@@ -28,7 +28,11 @@ BLOCKED = "SELECT pid FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND d
 )
 def test_a_standstill_and_a_cut_off_are_logged_with_the_line_of_each_task(make_stage, options, tasks):
     stage = make_stage(
-        CELERY={"APP": f"{MODULE}.app"}, DEFAULT_MAX_ACTIVE_RUNS=10, RESERVE=0, LEASE_SECONDS=60
+        POOL="threads",
+        CELERY={"APP": f"{MODULE}.app"},
+        DEFAULT_MAX_ACTIVE_RUNS=10,
+        RESERVE=0,
+        LEASE_SECONDS=60,
     )
     stage.settings = "tests.long.processes.impatient"
     ids = [stage.enqueue(f"hanging_tasks.{task}", "secret")[0] for task in tasks if task != "mail"]

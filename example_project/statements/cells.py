@@ -133,6 +133,8 @@ def _amount_readings(cell: str) -> dict[str, Decimal]:
         re.search("[0-9]", text[: currency.start()]) and re.search("[0-9]", text[currency.end() :])
     ):
         text = text.replace(currency[0], "", 1)
+        # A spreadsheet's accounting format shows zero as a dash beside the currency.
+        text = "0" if text == "-" else text
     negative = _NEGATIVE.fullmatch(text)
     digits = "".join(negative.groups("")) if negative else text.removeprefix("+")
     if exponent := _EXPONENT.fullmatch(digits):

@@ -4,6 +4,7 @@ from hashlib import sha256
 
 from django import forms
 from django.core.files.uploadedfile import UploadedFile
+from django.core.validators import FileExtensionValidator
 
 MAX_BYTES = 256 * 1024
 ENCODINGS = {
@@ -27,7 +28,8 @@ class UploadForm(forms.Form):
         label="Statement",
         help_text="A CSV file with the columns date, text and amount, in any order.",
         max_length=200,
-        widget=forms.FileInput(attrs={"accept": ".csv,text/csv"}),
+        validators=[FileExtensionValidator(["csv", "tsv", "txt"], "This is not a CSV file. Save it as one.")],
+        widget=forms.FileInput(attrs={"accept": ".csv,.tsv,.txt,text/csv"}),
     )
     encoding = forms.ChoiceField(choices=ENCODINGS, required=False)
 

@@ -50,8 +50,11 @@ def progress(request: HttpRequest, slug: str, pk: int) -> JsonResponse:
     imports = Import.objects.select_related("customer").defer("content")
     statement = get_object_or_404(imports, customer__slug=slug, pk=pk)
     status = status_of(statement)
+    # A removal of the tenant ends a booking without `note_end`, and then deletes its batch.
+    if not statement.outcome and (status is None or status.state == "cancelled"):
+        statement.stopped_as = "cancelled" if status else "not booked"
     if status is None:
-        return JsonResponse({"outcome": statement.outcome or "not booked"})
+        return JsonResponse({"outcome": statement.outcome})
     return JsonResponse(
         {"state": status.state, "done": status.done, "total": status.total, "outcome": statement.outcome}
     )

@@ -69,6 +69,11 @@ def test_a_whole_amount_before_a_balance_is_read_where_that_is_clear(rows):
     assert read_statement(content)[0].amount == 20
 
 
+def test_a_dash_beside_a_currency_is_zero():
+    assert amounts("$-", " $ -   ", "$1.50") == ["0.00", "0.00", "1.50"]
+    assert amounts("- €") == ["0.00"]
+
+
 def test_two_currencies_are_refused():
     assert amounts("1 €", "2", "3 EUR") == ["1.00", "2.00", "3.00"]
     with pytest.raises(BadStatement, match="line 3: '2 USD' is not in EUR"):

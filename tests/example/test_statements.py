@@ -286,3 +286,25 @@ def test_a_file_is_booked_once_although_it_is_sent_under_two_encodings(site, cus
         drain()
 
     assert customer.import_set.get().transaction_set.count() == 1
+
+
+@pytest.mark.parametrize("name", ["march.xlsx", "march.PDF"])
+def test_another_kind_of_file_is_told_that_it_is_not_csv(site, customer, name):
+    page = site.post("/customers/acme/upload/", {"file": SimpleUploadedFile(name, b"PK\x03\x04\xff")}).text
+
+    assert "This is not a CSV file" in page
+    assert "Choose its encoding" not in page
+
+
+def test_a_booking_that_a_removal_has_ended_says_what_is_booked(site, customer):
+    from example_project.statements.tasks import book_part
+    from example_project.statements.uploads import submit
+
+    statement = submit(customer, "march.csv", LONG)
+    policy.pause("acme")
+    runs.cancel_batch(statement.work_id)
+    assert progress_of(site, statement)["outcome"] == "cancelled"
+
+    book_part.call(statement.pk, 0)
+    assert runs.remove_tenant("acme").removed
+    assert progress_of(site, statement)["outcome"].startswith("stopped after 500 transactions")

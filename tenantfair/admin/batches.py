@@ -192,6 +192,11 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
             ],
             "scope_url": vars(batch)["links"].tenant_page(batch.scope_key),
         }
+        if vars(batch)["derived"] == "failed" and not any(
+            name == _RETRY.name for name, _tool in context["tools"]
+        ):
+            text = _("None of its runs can be retried. Enqueue a new batch instead.")
+            context["advice"] = _("You may not retry batches.") if _may_retry(batch) else text
         return super().render_change_form(request, context, *args, **kwargs)
 
     # Actions

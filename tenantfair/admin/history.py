@@ -8,9 +8,12 @@ from urllib.parse import urlencode
 
 from django.contrib import admin
 from django.core.exceptions import FieldDoesNotExist
-from django.db.models import BooleanField, Exists, Func, Model, OuterRef, Q, QuerySet, Value
+from django.db.models import Exists, Model, OuterRef, Q, QuerySet, TextField
 from django.db.models.fields.json import KeyTransform
+from django.db.models.functions import Cast
+from django.db.models.lookups import Contains
 from django.http import HttpRequest
+from django.utils.dateparse import parse_datetime
 from django.utils.html import format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
@@ -51,24 +54,24 @@ _ACTIONS: Final = {
 }
 # The models whose fields an action's `before` and `after` name.
 _MODELS: Final[dict[str, type[Model]]] = {"policy": Policy, "limits": Partition, "remove_tenant": Partition}
-# The keys of `before` and `after` that hold the names of queues or tasks.
+# The keys of `before` and `after` that hold the names of queues, tasks or periodic tasks.
 _NAMING: Final = (
     "queue",
     "task",
+    "periodic_task",
     "paused_queues",
     "paused_tasks",
     "queue_caps",
     "queue_limits",
     "queue_pause_ends",
 )
-_HAS_ANY: Final[dict[str, Any]] = {
-    "template": "(%(expressions)s)",
-    "arg_joiner": " ?| ",
-    "output_field": BooleanField(),
-}
+# Counts that say nothing while they are zero, and keys that only the code needs.
+_UNLESS_ZERO: Final = ("locked", "key_taken")
+_INTERNAL: Final = ("rate_micros", "part_of", "last_id")
 # The words for keys that are no field, or whose field has an internal name.
 _LABELS: Final = {
     "reason": gettext_lazy("reason"),
+    "key_taken": gettext_lazy("left alone for their unique key"),
     "admission_mode": gettext_lazy("order of starts"),
     "reaper_enabled": gettext_lazy("reaping allowed"),
     "reaper_dry_run_only": gettext_lazy("dry runs only"),
@@ -144,7 +147,7 @@ class AuditEntryAdminMixin(ReadOnlyAdminMixin[AuditEntry]):
 
     @admin.display(description=gettext_lazy("before and after"))
     def details(self, entry: AuditEntry) -> SafeString:
-        lines = ((_label(entry, name), _change(entry, name)) for name in {**entry.before, **entry.after})
+        lines = ((_label(entry, name), _change(entry, name)) for name in _shown(entry.before | entry.after))
         return format_html_join(SafeString("<br>"), "{}: {}", lines)
 
 
@@ -169,8 +172,14 @@ def tenant_history(access: Access, scope_key: str) -> dict[str, Any] | None:
 
 def _naming(side: str, name: str) -> Q:
     """Return the condition that `before` or `after` names this queue or task."""
-    # PostgreSQL's operator also finds a string, and the strings of a list.
-    tests = (Func(KeyTransform(key, side), Value(task_paths(name)), **_HAS_ANY) for key in _NAMING)
+    # In the JSON text of a string, a list or an object: the whole name, or the last part of a path.
+    whole = [json.dumps(path, ensure_ascii=False) for path in task_paths(name)]
+    texts = {key: Cast(KeyTransform(key, side), TextField()) for key in _NAMING}
+    tests = [Contains(text, each) for text in texts.values() for each in whole]
+    tests += [
+        Contains(texts[key], "." + json.dumps(name, ensure_ascii=False)[1:])
+        for key in ("task", "paused_tasks")
+    ]
     # Few entries have any of the keys, and one test for that costs less than one for each.
     return Q(**{f"{side}__has_any_keys": _NAMING}) & Q(*tests, _connector=Q.OR)
 
@@ -202,6 +211,10 @@ def _label(entry: AuditEntry, name: str) -> str:
         return printable(name.replace("_", " "))
 
 
+def _shown(values: dict[str, Any]) -> list[str]:
+    return [name for name in values if name not in _INTERNAL and (values[name] or name not in _UNLESS_ZERO)]
+
+
 def _change(entry: AuditEntry, name: str) -> str:
     return " → ".join(_value(name, side[name]) for side in (entry.before, entry.after) if name in side)
 
@@ -215,8 +228,17 @@ def _value(name: str, value: object) -> str:
         return order_of_starts(value)
     if name == "group_key" and isinstance(value, str) and (parent := names.named(value)):
         return parent
-    if value is None:
+    if value in (None, [], {}):
         return _("not set")
     if isinstance(value, bool):
         return _("yes") if value else _("no")
-    return printable(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
+    if isinstance(value, list):
+        return ", ".join(_value(name, each) for each in value)
+    if isinstance(value, dict):
+        # Its keys are queues, or the parts of one queue's limit.
+        form = "{} ({})" if isinstance(next(iter(value.values())), dict) else "{} {}"
+        keys = value if name != "limit" else _shown(value)
+        inner = "limit" if name == "queue_limits" else name
+        return ", ".join(form.format(printable(key), _value(inner, value[key])) for key in keys)
+    is_time = name in {"paused_until", "queue_pause_ends", "since", "until", "before"}
+    return exact_time(at) if is_time and (at := parse_datetime(str(value))) else printable(str(value))

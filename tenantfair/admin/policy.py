@@ -1,4 +1,4 @@
-"""The policy: one page for the default cap, scan budget, pauses and settings."""
+"""The policy: one page for the default cap, scan budget, pause and settings."""
 
 from __future__ import annotations
 
@@ -16,27 +16,17 @@ from django.utils.translation import gettext_lazy, ngettext
 from tenantfair import policy
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import current_alias, url_name
-from tenantfair.admin.base.forms import (
-    QueuesField,
-    WholeNumberField,
-    cap_field,
-    require_option_support,
-    switch_field,
-    value_text,
-    values_text,
-)
+from tenantfair.admin.base.forms import WholeNumberField, cap_field, changes_text, require_option_support
 from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
-from tenantfair.admin.base.pauses import reason_field, record_reason
+from tenantfair.admin.base.pauses import pause_of
+from tenantfair.admin.base.pausing import PauseForm
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import ThemedModelAdmin
-from tenantfair.admin.base.versions import require_unchanged, version_field
+from tenantfair.admin.base.versions import version_field
 from tenantfair.admin.history import order_of_starts
 from tenantfair.admin.tenants.listing import full_scopes
 from tenantfair.conf import MAX_CAP, get_settings
-from tenantfair.core.display import quoted
-from tenantfair.core.values import queue_problem
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, AuditEntry, Partition, Policy
-from tenantfair.policy.options import PAUSED
 
 if TYPE_CHECKING:
     _PolicyForm = forms.ModelForm[Policy]
@@ -44,7 +34,6 @@ else:
     _PolicyForm = forms.ModelForm
 
 POLICY_ID: Final = "1"
-PAUSES: Final = ("paused", "paused_queues")
 FROM_SETTINGS: Final = (
     "order_of_starts",
     "configured_max_active",
@@ -68,7 +57,7 @@ def _left_out(row: Policy | None) -> set[str]:
     return {*caps, "order_of_starts", "share", "scan_budget", "scan_ring_position", "scan_laps"}
 
 
-class PolicyForm(_PolicyForm):
+class PolicyForm(PauseForm, _PolicyForm):
     """The values of the policy that can be changed at run time."""
 
     max_active = cap_field(
@@ -86,80 +75,40 @@ class PolicyForm(_PolicyForm):
         min_value=MIN_SCAN_BUDGET,
         max_value=MAX_SCAN_BUDGET,
     )
-    paused = switch_field(gettext_lazy("Pause all tenants"), PAUSED.help_text)
-    reason = reason_field()
-    paused_queues = QueuesField(
-        label=gettext_lazy("Paused queues"),
-        help_text=gettext_lazy("One name on each line. Remove a name to resume that queue."),
-    )
+    pause_for = None  # type: ignore[assignment]  # this pause has no end
     expected_version = version_field()
 
     class Meta:
         model = Policy
-        fields = ("max_active", "scan_budget", *PAUSES)
+        fields = ("max_active", "scan_budget")
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.initial["expected_version"] = self.instance.policy_version
-        # A request that carries neither field leaves the pauses alone; a browser always sends the second.
-        if self.is_bound and "paused_queues" not in self.data:
-            self.fields["paused_queues"].disabled = True
-            self.fields["paused"].disabled = "paused" not in self.data
         if not has_tenants():
-            self.fields["paused"].label = _("Pause all runs")
             self.fields["max_active"].help_text = _("How many runs may run at once.")
         for name in _left_out(self.instance) & self.fields.keys() - self.data.keys():
             self.fields[name].disabled, self.fields[name].required = True, False
 
     @property
-    def changed_pauses(self) -> list[str]:
-        return [name for name in PAUSES if name in self.changed_data]
+    def changed_values(self) -> list[str]:
+        return [name for name in PolicyForm.Meta.fields if name in self.changed_data]
 
     def clean(self) -> dict[str, Any]:
-        cleaned: dict[str, Any] = super().clean() or self.cleaned_data
+        cleaned = super().clean()
         # Saving a default cap initialises the policy, so only the FIFO engine refuses a pause here.
-        if self.changed_pauses and get_settings().engine == "legacy":
+        if self.switch and get_settings().engine == "legacy":
             require_option_support(current_alias())
-        if cleaned.get("reason") and not cleaned.get("paused"):
-            self.add_error("reason", _("Pause too, or leave this empty."))
         if not self.errors:
             stored, wanted = self._describe(self.initial), self._describe(cleaned)
-            require_unchanged(
-                cleaned["expected_version"], self.instance.policy_version, stored=stored, wanted=wanted
-            )
+            self.compare(pause_of(self.instance), stored=stored, wanted=wanted)
         return cleaned
 
     def _describe(self, values: Mapping[str, Any]) -> str:
-        texts = values_text(self, self.changed_pauses, values)
         # A project without tenants leaves out the budget, and usually the cap.
-        if "max_active" in self.initial:
-            budget = values.get("scan_budget") or self.instance.scan_budget
-            caps = {"cap": values["max_active"] or "-", "budget": budget}
-            texts.insert(0, _("default cap %(cap)s, scan budget %(budget)s") % caps)
-        return ", ".join(texts)
-
-    def changes(self) -> list[str]:
-        """Return the label of each changed value, with the value before and after."""
-        names = [name for name in self.changed_data if name in PolicyForm.Meta.fields]
-        return [
-            f"{before} → {value_text(self.cleaned_data[name])}"
-            for name, before in zip(names, values_text(self, names, self.initial), strict=True)
-        ]
-
-    def save_pauses(self, version: int) -> int:
-        """Write the changed pauses if `version` is the stored one, and return the new version."""
-        using = current_alias()
-        if "paused" in self.changed_data:
-            write = policy.pause_domain if self.cleaned_data["paused"] else policy.resume_domain
-            version = write(expected_version=version, using=using).version
-            if self.cleaned_data["paused"]:
-                record_reason(None, self.cleaned_data["reason"])
-        if "paused_queues" in self.changed_data:
-            before, after = set(self.initial["paused_queues"]), set(self.cleaned_data["paused_queues"])
-            for name in sorted(before ^ after):
-                write_queue = policy.pause_queue if name in after else policy.resume_queue
-                version = write_queue(name, expected_version=version, using=using).version
-        return version
+        cap = values.get("max_active") or self.instance.max_active or "-"
+        budget = values.get("scan_budget") or self.instance.scan_budget
+        return _("default cap %(cap)s, scan budget %(budget)s") % {"cap": cap, "budget": budget}
 
 
 class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
@@ -184,11 +133,9 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
 
     def get_fieldsets(self, request: HttpRequest, obj: Policy | None = None) -> Any:
         editable = ("expected_version",) if self.has_change_permission(request, obj) else ()
-        reason = ("reason",) if editable and not (obj and obj.paused) else ()
         note = _("A worker start brings these into line with the settings.")
         fieldsets: list[tuple[Any, dict[str, Any]]] = [
             (None, {"fields": ("max_active", "scan_budget", *editable)}),
-            (_("Pause"), {"fields": ("paused", *reason, "paused_queues")}),
             (_("From the settings"), {"fields": FROM_SETTINGS, "description": note}),
             (_("Technical details"), {"fields": _TECHNICAL, "classes": ("collapse",)}),
         ]
@@ -239,12 +186,9 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
                 version = policy.put_scan_budget(
                     obj.scan_budget, expected_version=version, using=using
                 ).version
-            version = form.save_pauses(version)
+            if form.switch:
+                version = form.switch.apply(form.pause, version)
         obj.policy_version = version
-        for name in form.cleaned_data["paused_queues"]:
-            if name not in form.initial["paused_queues"] and queue_problem(name):
-                text = _("No backend in TASKS has the queue %s, so its pause may hold nothing back.")
-                self.message_user(request, text % quoted(name), messages.WARNING)
         if "max_active" in form.changed_data and (over_cap := sum(full_scopes().values())):
             text = ngettext(
                 "%d tenant is over its cap. Its running runs go on, and no other starts until it is below"
@@ -254,14 +198,15 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
                 over_cap,
             )
             self.message_user(request, text % over_cap, messages.WARNING)
-        if changes := form.changes():
+        pause = form.switch and f"{_('All tenants') if has_tenants() else _('All runs')}: {form.switch}"
+        if changes := [text for text in (changes_text(form, form.changed_values), pause) if text]:
             self.message_user(request, _("Saved. %s.") % "; ".join(changes), messages.SUCCESS)
         else:
             self.message_user(request, _("Nothing was changed."), messages.INFO)
 
     def response_change(self, request: HttpRequest, obj: Policy) -> HttpResponse:
         """Leave out Django's message, because `save_model()` has said what changed."""
-        if "_continue" in request.POST:
+        if request.POST.keys() & {"_continue", "_enter", "_pause", "_resume"}:
             return HttpResponseRedirect(request.get_full_path())
         return self.response_post_save_change(request, obj)
 
@@ -269,17 +214,9 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
     ) -> Any:
         """Return the line for the log: every changed value before and after, and the version."""
-        names = {
-            "max_active": "Default cap",
-            "scan_budget": "Scan budget",
-            "paused": "Paused",
-            "paused_queues": "Paused queues",
-        }
-        changes = [
-            f"{names[field]}: {form.initial[field]} -> {form.cleaned_data[field]}"
-            for field in names
-            if field in form.changed_data
-        ]
+        names = {"max_active": "Default cap", "scan_budget": "Scan budget"}
+        changes = [f"{names[n]}: {form.initial[n]} -> {form.cleaned_data[n]}" for n in form.changed_values]
+        changes += [f"Paused: {form.pause.is_paused} -> {form.switch.is_paused}"] if form.switch else []
         return f"{', '.join(changes)} (version {form.instance.policy_version})." if changes else "No change."
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import asdict
 from datetime import timedelta
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 from urllib.parse import urlencode
 
 from django import forms
@@ -20,27 +20,17 @@ from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.breakdown import (
     LISTED,
     BreakdownAdminMixin,
-    Pause,
     Row,
     count_cell,
     matching,
     notes,
     table,
 )
+from tenantfair.admin.base.causes import causes
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.forms import RateField, WholeNumberField, cap_field, require_option_support
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import (
-    STATE_LABELS,
-    badge,
-    cause_badge,
-    code,
-    duration,
-    highlight,
-    link,
-    with_detail,
-)
-from tenantfair.admin.base.tenancy import has_tenants
+from tenantfair.admin.base.markup import STATE_LABELS, code, duration, highlight, link, with_detail
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.base.versions import locked_policy, require_unchanged, version_field, version_of
 from tenantfair.conf import is_queue_name
@@ -49,7 +39,7 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Queue, WorkerStatus
 from tenantfair.monitoring import Problem, Wait, breakdown, findings
 from tenantfair.monitoring.breakdown import Breakdown
-from tenantfair.policy import DefaultPolicy, QueueLimit
+from tenantfair.policy import QueueLimit
 from tenantfair.quantities import MAX_BURST
 from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 
@@ -99,10 +89,7 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
     """The queues that have runs, workers, a limit or a pause. Limited staff see those of their runs."""
 
     column = "queue_name"
-    switches: ClassVar = {"pause": policy.pause_queue, "resume": policy.resume_queue}
-
-    def pause_of(self, default: DefaultPolicy, name: str) -> Pause:
-        return Pause(name in default.paused_queues, default.queue_pause_ends.get(name))
+    kind = "queue"
 
     def respond(self, access: Access, extra_context: dict[str, Any]) -> HttpResponse:
         request = access.request
@@ -130,13 +117,15 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
     def get_page(self, access: Access, figures: Breakdown) -> tuple[str, dict[str, Any]]:
         links, default = Links(access), policy.get_default(using=access.using)
         paused, limits = default.paused_queues, default.queue_limits
-        may_limit = self.has_pause_permission(access.request)
+        may_limit, make_row = self.has_pause_permission(access.request), self.row_maker(access, default)
         waits, late, capacity = _waits_and_workers(access)
         oldest = {wait.queue: wait for wait in reversed(waits) if wait.queue is not None}
         names = {*figures.groups, *oldest}
         if capacity is not None:
             names.update(paused, limits, *(worker.queues or () for worker in capacity.workers))
-        found = matching(access.request, names)
+        found, term = matching(access.request, names), access.request.GET.get("q", "").strip()
+        # So that a queue can be paused or limited before its first run.
+        found += [term] if may_limit and is_queue_name(term) and not found else []
         found.sort(
             key=lambda name: (
                 name in late,
@@ -147,6 +136,7 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
             reverse=True,
         )
         listed = found[:LISTED]
+        named = causes((oldest[name] for name in listed if name in oldest), of_queues=True)
         if "due" in figures.cut_short:
             own = [wait for wait in waits if wait.queue in listed]
             for name, depth in breakdown.depths(own, using=access.using).items():
@@ -161,15 +151,14 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
                 count = bounded_count(behind, is_exact="waiting" not in figures.cut_short)
                 cells[0] = with_detail(cells[0], links.behind_keys(count, queue=name))
             wait = oldest.get(name)
-            limit, running = limits.get(name, QueueLimit()), figures.groups[name].counts["running"]
-            cells.append(_wait_cell(wait, limit, running) if wait else "-")
+            cells.append(format_html("{} {}", named[wait], duration(wait.wait)) if wait else "-")
             if name in late:
                 cells[-1] = with_detail(cells[-1], _lateness(late[name]))
             if capacity is not None:
                 cells += _workers(capacity, name, links)
                 url = self.url("changelist", query=urlencode({"limit": name})) if may_limit else ""
-                cells.append(link(_limit_text(limit), url))
-            return Row(name, link(code(name), links.runs(queue=name)), self.pause_of(default, name), cells)
+                cells.append(link(_limit_text(limits.get(name, QueueLimit())), url))
+            return make_row(name, link(code(name), links.runs(queue=name)), cells)
 
         labels = [_("queue"), *(STATE_LABELS[word] for word in _COUNTED), _("oldest wait")]
         labels += [] if capacity is None else [_("workers"), _("threads"), _("limit")]
@@ -199,16 +188,6 @@ def _lateness(problem: Problem) -> str:
     if problem.is_warning:
         return _("a tenant is late: over %s") % target
     return highlight(_("late: over %s") % target)
-
-
-def _wait_cell(wait: Wait, limit: QueueLimit, running: int) -> str:
-    """Return a wait's cause and age. In a queue's row, a tenant's limit must not read as the queue's."""
-    cause = cause_badge(wait.cause)
-    if has_tenants() and wait.cause == "at_cap" and (limit.cap is None or running < limit.cap):
-        cause = badge(wait.cause, _("a tenant is at a cap"))
-    elif has_tenants() and wait.cause == "rate_limited" and not limit.rate:
-        cause = badge(wait.cause, _("a tenant is rate limited"))
-    return format_html("{} {}", cause, duration(wait.wait))
 
 
 def _limit_text(limit: QueueLimit) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 from urllib.parse import urlencode
 
 from django.utils.formats import number_format
@@ -15,7 +15,6 @@ from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.breakdown import (
     LISTED,
     BreakdownAdminMixin,
-    Pause,
     Row,
     count_cell,
     matching,
@@ -48,18 +47,18 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
     """The tasks that have runs or are paused. `?task=PATH` is the page of one."""
 
     column = "task_path"
-    switches: ClassVar = {"pause": policy.pause_task, "resume": policy.resume_task}
-
-    def pause_of(self, default: policy.DefaultPolicy, name: str) -> Pause:
-        return Pause(name in default.paused_tasks)
+    kind = "task"
 
     def get_page(self, access: Access, figures: Breakdown) -> tuple[str, dict[str, Any]]:
-        paused = policy.get_default(using=access.using).paused_tasks
+        default = policy.get_default(using=access.using)
+        make_row = self.row_maker(access, default)
         if path := access.request.GET.get("task"):
-            return "task.html", self._one(access, figures, path, is_paused=path in paused)
-        return "breakdown.html", self._all(access, figures, paused)
+            return "task.html", self._one(access, figures, path, make_row(path, code(path), []))
+        return "breakdown.html", self._all(access, figures, default.paused_tasks, make_row)
 
-    def _all(self, access: Access, figures: Breakdown, paused: tuple[str, ...]) -> dict[str, Any]:
+    def _all(
+        self, access: Access, figures: Breakdown, paused: tuple[str, ...], make_row: Callable[..., Row]
+    ) -> dict[str, Any]:
         query, links = access.request.GET, Links(access)
         order = _ORDERS.get(query.get("o", ""), _ORDERS["runs"])
         paths = matching(access.request, [*figures.groups, *(() if access.is_limited else paused)])
@@ -81,7 +80,7 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
                 highlight(_rate(group)) if group.failure_rate else _rate(group),
                 _span(group.mean_duration),
             ]
-            return Row(path, link(code(frameworks.task_name(path)), url), Pause(path in paused), cells)
+            return make_row(path, link(code(frameworks.task_name(path)), url), cells)
 
         columns = [
             (_("task"), sorting("runs")),
@@ -92,10 +91,10 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
         context = {"title": _("Tasks"), "notes": [*_basis(figures), *notes(figures, len(paths))]}
         return context | table(access.request, columns, map(row, paths[:LISTED]))
 
-    def _one(self, access: Access, figures: Breakdown, path: str, *, is_paused: bool) -> dict[str, Any]:
+    def _one(self, access: Access, figures: Breakdown, path: str, row: Row) -> dict[str, Any]:
         links, group = Links(access), figures.groups[path]
         pause = []
-        if is_paused and not access.is_limited:
+        if row.pause.is_paused and not access.is_limited:
             with index_scans_only(access.using):
                 held = count_up_to(
                     access.unhidden_runs.filter(is_aside(path)).order_by("wake_at", "id"), WINDOW
@@ -128,7 +127,7 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
         ]
         return {
             "title": printable(frameworks.task_name(path)),
-            "row": Row(path, code(path), Pause(is_paused), []),
+            "row": row,
             "tile_rows": [pause + outcomes, states],
             "actions": [(label, url) for label, url in actions if url],
             "notes": [*_basis(figures), *notes(figures)],

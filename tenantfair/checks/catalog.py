@@ -86,6 +86,11 @@ CHECKS: Final = {
             "Upgrade django-tenants.",
         ),
         Check(
+            "tenantfair.E015",
+            "An admin class has `list_editable`, which only the list of periodic tasks supports.",
+            "Remove it. Change caps with the list's actions.",
+        ),
+        Check(
             "tenantfair.W001",
             "No entry of TASKS uses tenantfair, so task.enqueue() does not reach it.",
             'Add to settings: TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}.',

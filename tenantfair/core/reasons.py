@@ -40,8 +40,6 @@ class Wording:
 
     # The badge of a cause in the admin.
     label: _StrOrPromise = ""
-    # What a limit is called after "held by".
-    noun: _StrOrPromise = ""
     # A limit has a sentence for each `Explanation.limited_by`, and any other reason one for each `subject`.
     # "%s" stands for the due time of a scheduled run, and otherwise for the queue.
     sentences: Mapping[str, _StrOrPromise] = field(default_factory=dict)
@@ -84,7 +82,6 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
     ),
     "paused": Wording(
         label=_("paused"),
-        noun=_("a pause"),
         sentences={
             "domain": _("All tenants are paused."),
             "tenant": _("The tenant is paused."),
@@ -104,7 +101,6 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
     ),
     "at_cap": Wording(
         label=_("at its cap"),
-        noun=_("a cap"),
         sentences={
             "tenant": _("The tenant is at its cap: %(running)s of %(cap)s running."),
             "parent": _("The tenant's group is at its cap: %(running)s of %(cap)s running."),
@@ -120,7 +116,6 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
     ),
     "rate_limited": Wording(
         label=_("rate limited"),
-        noun=_("a rate"),
         sentences={
             "tenant": _("The tenant has reached its rate limit."),
             "parent": _("The tenant's group has reached its rate limit."),
@@ -144,7 +139,6 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
     "awaiting_turn": Wording(label=_("awaiting its turn")),
     "behind_key": Wording(
         label=_("behind a key"),
-        noun=_("a serial key"),
         sentences={"tenant": _("Runs that wait for a serial key: %(runs)s, the oldest since %(since)s.")},
         advice={
             "tenant": _(

@@ -11,6 +11,7 @@ from typing import Final, Literal, NamedTuple
 from tenantfair import databases
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InvalidOption, RunPoisoned
+from tenantfair.models import AuditEntry
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, Run
 from tenantfair.monitoring.workers import send_report
 from tenantfair.quantities import is_integer, shown
@@ -25,6 +26,10 @@ MAX_GROUPS: Final = 50
 POISONED: Final = f"{RunPoisoned.__module__}.{RunPoisoned.__qualname__}"
 # How many failed runs are read to complete the roll-ups.
 LATEST_FAILURES: Final = 1000
+# The actions of the history that take runs out of the backlog, and the names of the states of due runs.
+_EMPTYING: Final = ("cancel_many", "remove_tenant", "move_finished")
+_DUE: Final = frozenset({"due", "queued", "ready"})
+_LATEST_CANCELS: Final = 1000
 _OTHER: Final = ("", "")
 # A task path and an error class of this length fit into an index entry, whatever their characters.
 _LONGEST_NAME: Final = 300
@@ -86,6 +91,18 @@ def corrected_series(period: Period, *, using: str) -> list[Point]:
         points[index] = points[index]._replace(failed=points[index].failed + added)
         missing -= added
     return points
+
+
+def cancels_since(since: datetime, *, using: str) -> list[tuple[float, int | None]]:
+    """Return when runs were cancelled or moved in bulk, and how many were due if the history says so."""
+    entries = AuditEntry.objects.using(using).filter(at__gte=since, action__in=_EMPTYING)
+    latest = entries.exclude(after__has_key="part_of").order_by("-at")[:_LATEST_CANCELS]
+    cancels: list[tuple[float, int | None]] = []
+    for at, filters, counts in latest.values_list("at", "before", "after"):
+        states = set(filters.get("state") or ["due", "any"])
+        if counts.get("changed") != 0 and states & {*_DUE, "retrying"}:
+            cancels.append((at.timestamp(), counts.get("changed") if states <= _DUE else None))
+    return cancels
 
 
 def failure_groups(period: Period, *, limit: int = 20, using: str | None = None) -> list[FailureGroup]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
@@ -18,11 +18,11 @@ _ENTRIES_READ: Final = 1000
 
 
 class Origin(NamedTuple):
-    """The beginning of a pause."""
+    """The beginning of a pause, and each reason that was given for it since, after its author."""
 
     at: datetime
     actor: str
-    reason: str = ""
+    reasons: tuple[tuple[str, str], ...] = ()
 
 
 class _Entry(NamedTuple):
@@ -35,20 +35,19 @@ class _Entry(NamedTuple):
 
 def of_tenants(scope_keys: Sequence[str | None], *, using: str) -> Origin | None:
     """Return the origin of the oldest pause of these paused tenants. The key None stands for all tenants."""
-    origins = (_origin(entries, lambda values: values.get("paused")) for entries in _read(scope_keys, using))
+    origins = (_origin(entries, "paused", {}) for entries in _read(scope_keys, using))
     return min(filter(None, origins), default=None)
 
 
-def of_names(column: str, names: Sequence[str], *, using: str) -> Origin | None:
-    """Return the origin of the oldest pause of these names, which are in a list `column` of the policy."""
+def by_name(kind: str, names: Sequence[str], *, using: str) -> dict[str, Origin | None]:
+    """Return the origin of each paused name of one kind, which is "queue" or "task"."""
+    histories = _read([None], using) if names else []
+    return {name: _origin(each, f"paused_{kind}s", {kind: name}) for each in histories for name in names}
 
-    def of_name(entries: Sequence[_Entry], name: str) -> Origin | None:
-        origin = _origin(entries, lambda values: name in (values.get(column) or ()))
-        # A reason is about the pause of all tenants.
-        return origin and origin._replace(reason="")
 
-    origins = (of_name(entries, name) for entries in _read([None], using) for name in names)
-    return min(filter(None, origins), default=None)
+def of_names(kind: str, names: Sequence[str], *, using: str) -> Origin | None:
+    """Return the origin of the oldest pause of these queues or tasks."""
+    return min(filter(None, by_name(kind, names, using=using).values()), default=None)
 
 
 def _read(scope_keys: Sequence[str | None], using: str) -> list[list[_Entry]]:
@@ -60,11 +59,19 @@ def _read(scope_keys: Sequence[str | None], using: str) -> list[list[_Entry]]:
     return list(by_tenant.values())
 
 
-def _origin(entries: Sequence[_Entry], is_paused: Callable[[Mapping[str, Any]], object]) -> Origin | None:
-    reason = ""
+def _origin(entries: Sequence[_Entry], column: str, subject: Mapping[str, str]) -> Origin | None:
+    """Return the origin of the pause in `column`. `subject` names its queue or task, as its reasons do."""
+
+    def is_paused(values: Mapping[str, Any]) -> bool:
+        value = values.get(column) or ()
+        return any(name in value for name in subject.values()) if subject else bool(value)
+
+    # A task's pause of a queue may have no entry. The first reason then stands in for the beginning.
+    origin, reasons = None, list[tuple[str, str]]()
     for entry in entries:
-        if entry.action == REASON:
-            reason = entry.after["reason"]
-        elif is_paused(entry.after) and not is_paused(entry.before):
-            return Origin(entry.at, entry.actor, reason)
-    return None
+        if entry.action == REASON and entry.after == {**subject, "reason": entry.after["reason"]}:
+            reasons.insert(0, (entry.actor, entry.after["reason"]))
+            origin = Origin(entry.at, entry.actor, tuple(reasons))
+        elif is_paused(entry.after) != is_paused(entry.before):
+            return Origin(entry.at, entry.actor, tuple(reasons)) if is_paused(entry.after) else origin
+    return origin

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from tenantfair import policy, runs
@@ -28,6 +29,15 @@ def explain_tenant(tenant_id: str | None, *, using: str) -> runs.Explanation:
         return why
     why = _at_limit(why, wait, using)
     return replace(why, lacks_threads=why.reason == "rate_limited" and fills_threads(why, capacity, database))
+
+
+def limit_owners(waits: Sequence[Wait], *, using: str) -> dict[Wait, str]:
+    """Return whose pause, cap or rate each wait is for, in the words of `Explanation.limited_by`."""
+    rows = [(wait.scope_key, wait.queue, wait.cause, wait.is_between_runs) for wait in waits]
+    names = ("scope_keys", "queues", "causes", "have_let_go")
+    params = {name: [row[column] for row in rows] for column, name in enumerate(names)}
+    owners = Database(using).rows("limit_owners", params)
+    return {wait: owner for wait, (owner,) in zip(waits, owners, strict=True)}
 
 
 def _at_limit(why: runs.Explanation, wait: Wait, using: str) -> runs.Explanation:

@@ -58,16 +58,29 @@ class Trend:
             return None
         return timedelta(seconds=due * (end - peak_at) / (peak - due))
 
-    def arrivals(self, start: datetime, seconds: int, starts: int) -> int | None:
-        """Return how many runs became due in an interval with so many starts; None if no count is near it.
+    def arrivals(
+        self, start: datetime, seconds: int, starts: int, cancels: Sequence[tuple[float, int | None]] = ()
+    ) -> int | None:
+        """Return how many runs became due in an interval with so many starts; None if that is not known.
 
-        Enqueues count nothing, so this is the starts plus the backlog's growth. Cancelled runs lower it.
+        Enqueues count nothing, so this is the starts plus the backlog's growth. `cancels` has the times at
+        which due runs left without a start, each with their number if that is known.
         """
         begin, end = start.timestamp(), start.timestamp() + seconds
         if not self.counts or end < self.counts[0][0] or begin > self.counts[-1][0] + _SPAN:
             return None
-        before, after = (self._depth(at, longest=max(_SPAN, 2 * seconds)) for at in (begin, end))
-        return None if before is None or after is None else max(round(starts + after - before), 0)
+        first = max((at for at, _ in self.counts if at <= begin), default=self.counts[0][0])
+        last = min((at for at, _ in self.counts if at >= end), default=self.counts[-1][0])
+        near = [(at, runs) for at, runs in cancels if first <= at < last]
+        if any(runs is None for _, runs in near):
+            return None
+        counts = [(at, due + sum(runs or 0 for when, runs in near if when < at)) for at, due in self.counts]
+        kept = Trend(counts, self.now)
+        before, after = (kept._depth(at, longest=max(_SPAN, 2 * seconds)) for at in (begin, end))
+        # Interpolation can take a few runs too many. A larger loss is a cancel that nothing has recorded.
+        if before is None or after is None or starts + after - before < -_SMALLEST_GROWTH:
+            return None
+        return max(round(starts + after - before), 0)
 
     @property
     def _recent(self) -> list[tuple[float, int]]:

@@ -294,3 +294,12 @@ def test_the_search_finds_the_digits_that_the_list_shows(staff):
 @pytest.mark.parametrize(("member", "is_offered"), [({}, False), (FAILED, True), (POISONED, True)])
 def test_a_retry_is_offered_only_if_a_member_can_be_retried(staff, member, is_offered):
     assert ("retry_batches" in staff.get(batch_url(batch_of({}, member))).text) == is_offered
+
+
+def test_a_failed_batch_without_a_button_to_retry_it_advises_a_new_one(staff):
+    batch_id = batch_of(FAILED | {"status": "cancelled"})
+
+    text = page_of(staff.get(batch_url(batch_id))).text
+
+    assert "None of its runs can be retried. Enqueue a new batch instead." in text
+    assert "Retry th" not in text

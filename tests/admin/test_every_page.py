@@ -154,7 +154,7 @@ class Tenant:
                 fields |= {"expected_version": 0} if action == "gates" else {}
                 yield f"{model} {action}", listed, fields
             if model in {"task", "queue"}:
-                yield f"{model} pause", listed, {"action": "pause", "name": self.names[model]}
+                yield f"{model} pause", listed, {"_pause": "", "name": self.names[model]}
             if model == "queue":
                 yield "queue limit", f"{listed}?limit={quote(self.name)}", None
 
@@ -225,8 +225,6 @@ def filled_in(client, name, url, fields):
     form = Page(send(client, url, fields).content.decode()).fields
     form = {"missed": "skip", **form, **(fields or {}), **TYPED.get(name, {}), "post": "yes"}
     form |= versions_at(client, url) if fields else {}
-    for box in ("paused", "_pause", "_resume"):
-        form.pop(box, None)
     return {} if name.endswith("changelist") else form
 
 
@@ -265,6 +263,27 @@ def test_a_second_click_changes_nothing_and_is_no_error(acme):
             assert "Nothing was saved" not in second.text, name
 
 
+def pause_everything(**until):
+    policy.pause("acme", **until)
+    policy.pause_queue("acme", **until)
+    policy.pause_task("acme.acme")
+    policy.pause_domain()
+
+
+def change_every_setting(**until):
+    """Do what another operator could. Each pause is a new one."""
+    policy.put_override("acme", 7)
+    policy.put_default(7)
+    policy.put_reaper(enabled=True, dry_run_only=True)
+    policy.limit_queue("acme", cap=7)
+    PeriodicTask.objects.update(enabled=False)
+    policy.resume("acme")
+    policy.resume_queue("acme")
+    policy.resume_task("acme.acme")
+    policy.resume_domain()
+    pause_everything(**until)
+
+
 def test_no_form_overwrites_a_setting_that_has_changed_since_it_was_shown(acme):
     client, checked = staff_without(), set()
     for name, url, fields in acme.requests():
@@ -274,25 +293,69 @@ def test_no_form_overwrites_a_setting_that_has_changed_since_it_was_shown(acme):
                 client.post(url, form)
                 if stored(SETTINGS) == before or name in OVERWRITE_NOTHING:
                     continue
-            policy.put_override("acme", 7)
-            policy.resume("acme")
-            policy.pause("acme", until="1h")
-            policy.put_default(7)
-            policy.put_reaper(enabled=True, dry_run_only=True)
-            policy.pause_task("acme.acme")
-            policy.pause_queue("acme", until="1h")
-            policy.limit_queue("acme", cap=7)
-            PeriodicTask.objects.update(enabled=False)
+            change_every_setting()
             before = stored(SETTINGS)
 
             answer = client.post(url, form, follow=True)
 
             assert stored(SETTINGS) == before, name
-            # A task's pause has no length, so the other operator has done just what was asked.
-            assert "changed in the meantime" in answer.text or name == "task pause", name
+            # The other operator has done just what these pauses ask for.
+            assert "changed in the meantime" in answer.text or "pause" in name, name
             checked.add(name.split()[0])
 
     assert checked == {"partition", "policy", "task", "queue", "lease", "periodictask"}
+
+
+def test_no_old_page_ends_a_newer_pause_even_after_a_mistake_in_its_form(acme):
+    client, resumed, corrected = staff_without(), set(), set()
+    pause_everything()
+
+    def versions(form):
+        return {name: value for name, value in form.items() if "expected_version" in name}
+
+    for name, url, fields in acme.requests():
+        with undone():
+            shown = send(
+                client, url, fields if name.startswith("partition") and "_scopes" not in name else None
+            )
+            form = {**Page(shown.text).fields, **(fields or {}), **TYPED.get(name, {}), "post": "yes"}
+            if name not in CHANGERS or name.endswith("add") or not versions(form):
+                continue
+            change_every_setting()
+            before = stored(SETTINGS)
+            if 'name="_resume"' in shown.text or "resume" in name:
+                as_shown = {**Page(shown.text).fields, **(fields or {}), "_resume": ""}
+                as_shown.pop("_pause", None)
+                # Only the pause is out of date.
+                as_shown |= {"max_active": 7} if "max_active" in as_shown else {}
+                assert "it is now paused" in client.post(url, as_shown, follow=True).text, name
+                resumed.add(name)
+            typed = {"reason"} if "pause" in name else {"cap", "max_active", "every"} & form.keys()
+            answer = client.post(url, form | dict.fromkeys(typed, "x" * 201)) if typed else None
+            if answer is not None and "errorlist" in answer.text:
+                assert versions(Page(answer.text).fields) == versions(form), name
+                corrected.add(name)
+            assert stored(SETTINGS) == before, name
+
+    assert resumed == {
+        "partition change",
+        "partition resume_scopes",
+        "policy change",
+        "queue pause",
+        "task pause",
+    }
+    assert corrected == {name for name in CHANGERS if name.endswith(("change", "pause", "limit"))} | {
+        "partition set_overrides",
+        "partition pause_scopes",
+    }
+
+
+def test_list_editable_works_or_is_refused_by_the_check():
+    def ids(page):
+        edited = type("Edited", (type(page),), {"list_editable": ["any"]})(page.model, admin.site)
+        return {error.id for error in edited.check()}
+
+    assert [name for name, page in PAGES.items() if "tenantfair.E015" not in ids(page)] == ["periodictask"]
 
 
 def test_text_stays_text_and_payloads_need_their_permission(worker):

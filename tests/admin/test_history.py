@@ -1,10 +1,13 @@
 """The history names the admin's user, needs its permission, and keeps to the visible tenants."""
 
+import re
+
 import pytest
 from django.urls import reverse
 
-from tenantfair import audit, policy
+from tenantfair import audit, policy, runs
 from tenantfair.admin.base import counts
+from tenantfair.admin.base.markup import exact_time
 from tenantfair.models import AuditEntry
 from tests.support.admin_pages import act_on_tenants, ask, page_of, partition_url, person
 from tests.support.factories import policy_in_force
@@ -103,3 +106,23 @@ def test_a_search_with_too_many_matches_lists_the_newest(admin_client, monkeypat
 
     assert [entry.after["max_active"] for entry in changelist.result_list][:2] == [5, 4]
     assert changelist.paginator.is_capped
+
+
+@pytest.mark.parametrize(("term", "found"), [("export", 2), ("shop.export", 2), ("port", 0), ("nightly", 1)])
+def test_a_task_is_found_by_its_short_name_and_a_periodic_task_by_its_name(admin_client, term, found):
+    policy.pause_task("shop.export")
+    audit.record("run_now", using="default", after={"periodic_task": "nightly", "task": "shop.export"})
+
+    assert admin_client.get(history_url(), {"q": term}).context["cl"].result_count == found
+
+
+def test_values_are_shown_in_words(admin_client):
+    policy.limit_queue("exports", cap=2, rate="5/s")
+    end = policy.pause_queue("exports", until="1h").queue_pause_ends["exports"]
+    runs.cancel_many(tenant_id="acme", state="due")
+
+    text = page_of(admin_client.get(history_url())).text
+
+    assert "queue limits: not set → exports (cap 2, rate 5/s" in text
+    assert f"exports {exact_time(end)}" in text
+    assert not re.search(r"[{\[]|micros|unique key|locked", text)

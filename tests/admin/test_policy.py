@@ -185,9 +185,9 @@ def test_each_step_has_its_permission() -> None:
 def test_the_message_says_what_changed(editor: Client) -> None:
     assert messages_of(save(editor)) == ["Nothing was changed."]
 
-    answered = save(editor, max_active=1, paused="on", paused_queues="")
+    answered = save(editor, max_active=1, _pause="")
 
-    assert messages_of(answered) == ["Saved. Default cap: 10 → 1; Pause all tenants: no → yes."]
+    assert messages_of(answered) == ["Saved. Default cap: 10 → 1; All tenants: paused."]
 
 
 @pytest.mark.urls("tests.admin.limited_urls")
@@ -195,5 +195,5 @@ def test_limited_staff_see_it_but_cannot_pause_all_tenants() -> None:
     limited = person("change_policy")
 
     assert "paused" not in page_of(limited.get(POLICY_URL)).fields
-    assert save(limited, paused="on", paused_queues="").status_code == 403
+    assert save(limited, _pause="").status_code == 403
     assert not policy.get_default().paused

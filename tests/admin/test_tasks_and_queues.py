@@ -11,7 +11,6 @@ from django.test.utils import CaptureQueriesContext
 from django.utils.html import strip_tags
 
 from tenantfair import policy
-from tenantfair.admin.base.breakdown import Pause
 from tenantfair.admin.runs import listing
 from tenantfair.db.plans import index_scans_only, without_sorts
 from tenantfair.models import AuditEntry, Run
@@ -54,7 +53,7 @@ def flood(number, **columns):
 def table(response):
     """Return the text of each cell, by the name of its row and the label of its column."""
     return {
-        row.name: {str(label): strip_tags(str(cell)) for label, cell in cells}
+        row.pause.name: {str(label): strip_tags(str(cell)) for label, cell in cells}
         for row, cells in response.context["rows"]
     }
 
@@ -140,21 +139,21 @@ def test_no_statement_reads_more_runs_than_the_window(monkeypatch, settings, lim
 def test_the_button_pauses_and_resumes_for_those_who_may_change_the_policy(address, column):
     viewer, operator = person(*VIEW, name="viewer"), person(*VIEW, "change_policy")
     run_in("queued", task_path="a.b", queue_name="a.b")
-    fields = {"action": "pause", "name": "a.b", "expected_version": Pause(is_paused=False).version}
-    assert viewer.post(address, fields).status_code == 403
-    assert [operator.post(address, fields | bad).status_code for bad in ({"name": ""}, {"action": "x"})] == [
+    fields = {"name": "a.b", "expected_version": 0}
+    assert viewer.post(address, fields | {"_pause": ""}).status_code == 403
+    assert [operator.post(address, fields | bad).status_code for bad in ({"name": "", "_pause": ""}, {})] == [
         400
     ] * 2
 
-    paused = operator.post(address, fields, follow=True)
+    paused = operator.post(address, fields | {"_pause": ""}, follow=True)
 
     assert getattr(policy.get_default(), column) == ("a.b",)
     assert AuditEntry.objects.latest("id").actor == "staff"
-    assert 'value="resume"' in paused.text
-    assert 'value="resume"' not in viewer.get(address).text
+    assert 'name="_resume"' in paused.text
+    assert 'name="_resume"' not in viewer.get(address).text
     assert messages_of(
-        operator.post(address, fields | {"action": "resume"} | versions_at(operator, address), follow=True)
-    ) == ['"a.b" is resumed.']
+        operator.post(address, fields | {"_resume": ""} | versions_at(operator, address), follow=True)
+    ) == ['"a.b": not paused.']
     assert getattr(policy.get_default(), column) == ()
 
 
@@ -167,7 +166,16 @@ def test_limited_staff_see_their_own_figures_and_cannot_pause(settings, address)
     client = person(*VIEW, "change_policy")
 
     assert {name: row["due"] for name, row in table(client.get(address)).items()} == {"a.b": "2"}
-    assert client.post(address, {"action": "pause", "name": "a.b"}).status_code == 403
+    assert client.post(address, {"_pause": "", "name": "a.b"}).status_code == 403
+
+
+def test_a_queue_without_runs_can_be_paused_and_a_misspelt_one_gets_a_warning(admin_client):
+    fields = page_of(admin_client.get(QUEUES, {"q": "mial"})).fields
+
+    said = messages_of(admin_client.post(QUEUES, fields | {"_pause": ""}, follow=True))
+
+    assert 'No backend in TASKS has the queue "mial"' in said[1]
+    assert policy.get_default().paused_queues == ("mial",)
 
 
 def test_a_held_run_is_counted_on_its_tasks_page_and_explained_on_its_own(django_capture_on_commit_callbacks):
@@ -268,7 +276,7 @@ def test_a_tenants_cap_does_not_read_as_the_queues(admin_client, tenant_cap, que
 
     text = page_of(admin_client.get("/admin/tenantfair/queue/")).text
 
-    assert ("at its cap" if queue_cap == 1 else "a tenant is at a cap") in text
+    assert ("queue at its cap" if queue_cap == 1 else "one tenant: at its cap") in text
 
 
 def test_newer_cancels_hide_no_failed_run(admin_client, monkeypatch):

@@ -56,7 +56,7 @@ def test_a_short_pause_does_not_end_one_without_an_end(ada, bob, url, is_fresh):
         url, fields | (versions_at(bob, url) if is_fresh else shown) | {"pause_for": "15s"}, follow=True
     )
 
-    assert ("To shorten it, resume first" if is_fresh else "changed in the meantime") in answer.text
+    assert "To shorten it, resume first" in answer.text
     assert pause() == (True, None)
     assert "by ada. Reason: fraud" in page_of(bob.get(ACME)).text
 

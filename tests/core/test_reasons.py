@@ -11,9 +11,8 @@ def test_every_cause_has_a_label() -> None:
     assert tuple(reason for reason, wording in WORDING.items() if wording.label) == CAUSES
 
 
-def test_every_limit_has_a_noun_and_advice_for_each_sentence() -> None:
+def test_every_limit_has_advice_for_each_sentence() -> None:
     for limit in LIMIT_CAUSES:
         wording = WORDING[limit]
-        assert wording.noun
         assert "tenant" in wording.sentences
         assert wording.advice.keys() == wording.sentences.keys()

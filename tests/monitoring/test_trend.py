@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tenantfair import monitoring, policy
+from tenantfair import monitoring, policy, runs
 from tenantfair.monitoring import activity
 from tenantfair.monitoring.backlog import Backlog
 from tenantfair.monitoring.trend import Trend
@@ -44,7 +44,7 @@ def test_the_trend_of_a_backlog(numbers, growth, is_shrinking, minutes_left):
 def test_arrivals_are_the_starts_plus_the_growth():
     minutes = [datetime.fromtimestamp(60 * minute, UTC) for minute in (-5, 0, 1, 2, 60)]
 
-    assert [trend([0, 100, 80, 0]).arrivals(at, 60, 30) for at in minutes] == [None, 130, 10, 0, None]
+    assert [trend([0, 100, 80, 0]).arrivals(at, 60, 30) for at in minutes] == [None, 130, 10, None, None]
 
 
 def test_the_history_covers_a_day_and_stays_small():
@@ -94,6 +94,27 @@ def test_one_burst_after_a_time_without_workers_is_no_growth(gap, since):
     counts = [(-60, 0), (0, 0), (gap, 5000), (gap + since + 1, 5001)]
 
     assert Trend(counts, gap + since + 1).growth == 0
+
+
+@pytest.mark.parametrize(("cancels", "arrived"), [([(90, 5000)], 230), ([(90, None)], None), ([], None)])
+def test_a_cancel_does_not_lower_the_arrivals(cancels, arrived):
+    found = trend([5000, 5200, 400, 600])
+
+    minutes = [found.arrivals(datetime.fromtimestamp(at, UTC), 60, 30, cancels) for at in (0, 60, 120)]
+
+    assert minutes == [230, arrived, 230]
+
+
+@pytest.mark.django_db
+def test_the_history_says_how_many_due_runs_were_cancelled():
+    policy_in_force()
+    for filters in ({"state": "due"}, {"tenant_id": "acme"}):
+        add_runs("acme", 3, wake_at=ago(5))
+        runs.cancel_many(**{"tenant_id": runs.ALL_TENANTS} | filters)
+
+    found = activity.cancels_since(datetime.now(UTC) - timedelta(hours=1), using="default")
+
+    assert [number for _at, number in found] == [None, 3]
 
 
 def test_arrivals_are_unknown_while_no_worker_counted():

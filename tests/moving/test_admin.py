@@ -77,5 +77,5 @@ def test_a_removal_says_when_the_tenant_stays_on_another_database(east, hold_onl
     assert f"is on the database {east}, and stays there" in page_of(client.get(url)).text
     (message,) = messages_of(client.post(url, follow=True))
 
-    assert message == f"acme is still on the database {east}. Only its rows here were deleted."
+    assert message == f"The tenant acme is still on {east}. Only its rows here were deleted."
     assert (Partition.objects.count(), len(ids_on(east))) == (0, 1)

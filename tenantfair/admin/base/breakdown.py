@@ -2,29 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import datetime
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, ClassVar, Final, Literal, NamedTuple, TypeVar
 
+from django import forms
 from django.contrib import messages
 from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
 from django.db.models import Model
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern
-from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import number, surveyed_due
+from tenantfair.admin.base.forms import require_option_support
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import link
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, batched_path, require_tables
-from tenantfair.admin.base.pauses import pause_text
+from tenantfair.admin.base.pauses import Pause, named_pauses, pause_detail
+from tenantfair.admin.base.pausing import PauseForm
 from tenantfair.admin.base.theme import STYLE_SHEETS
-from tenantfair.admin.base.versions import locked_policy, require_unchanged, shown_version, version_of
+from tenantfair.admin.base.versions import locked_policy, version_field
 from tenantfair.core.display import quoted
-from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
+from tenantfair.core.values import queue_problem
+from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy
 from tenantfair.monitoring import Count, breakdown
 from tenantfair.monitoring.breakdown import Breakdown
@@ -36,32 +38,25 @@ M = TypeVar("M", bound=Model)
 LISTED: Final = 100
 
 
-class Pause(NamedTuple):
-    """Whether a task or a queue is paused, and until when."""
-
-    is_paused: bool
-    until: datetime | None = None
-
-    @property
-    def version(self) -> int:
-        return version_of(*self)
+class _SwitchForm(PauseForm):
+    name = forms.CharField(widget=forms.HiddenInput, strip=False)
+    expected_version = version_field()
 
 
 class Row(NamedTuple):
     """One task or queue in the table."""
 
-    name: str
     heading: SafeString
-    pause: Pause
     cells: list[object]
+    pause: Pause
+    pause_detail: str
 
 
 class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
     """A single page that adds up the runs which the site shows to the user."""
 
     column: ClassVar[Literal["task_path", "queue_name"]]
-    # The functions of `tenantfair.policy`, by the action that is posted.
-    switches: ClassVar[Mapping[str, Callable[..., object]]]
+    kind: ClassVar[Literal["task", "queue"]]
 
     class Media:
         css: ClassVar = {"all": [*STYLE_SHEETS, "tenantfair/tables.css"]}
@@ -99,9 +94,15 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
         """Return the template and its context."""
         raise NotImplementedError
 
-    def pause_of(self, default: DefaultPolicy, name: str) -> Pause:
-        """Return the pause of one task or queue."""
-        raise NotImplementedError
+    def row_maker(self, access: Access, default: DefaultPolicy) -> Callable[..., Row]:
+        """Return a function that gives the row for a name, a heading and cells."""
+        pauses = named_pauses(self.kind, default)
+
+        def row(name: str, heading: SafeString, cells: list[object]) -> Row:
+            pause = pauses.get(name, Pause(self.kind, name, 0))
+            return Row(heading, cells, pause, pause_detail(access, pause))
+
+        return row
 
     def _read(self, access: Access) -> Breakdown:
         if not access.is_limited:
@@ -120,33 +121,30 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
         request = access.request
         if not self.has_pause_permission(request):
             raise PermissionDenied
-        action, name = request.POST.get("action", ""), request.POST.get("name", "")
-        if action not in self.switches:
-            raise BadRequest("unknown action")
+        form, name = _SwitchForm(request.POST), request.POST.get("name", "")
+        if self.kind == "task":
+            del form.fields["pause_for"]
+        if not name or not request.POST.keys() & {"_pause", "_resume"}:
+            raise BadRequest("no name, or no button")
         try:
-            with locked_policy(access.using) as locked:
-                pause = self.pause_of(locked, name)
-                texts = {"stored": pause_text(*pause), "wanted": pause_text(action == "pause")}
-                require_unchanged(shown := shown_version(request), pause.version, **texts)
-                # Otherwise it is as the user wants it already.
-                if shown == pause.version:
-                    self.switches[action](name, using=access.using)
+            if form.is_valid():
+                require_option_support(access.using)
+                with locked_policy(access.using) as locked:
+                    form.compare(named_pauses(self.kind, locked).get(name, Pause(self.kind, name, 0)))
+                    if form.switch:
+                        form.switch.apply(form.pause)
         except ValidationError as error:
-            self.message_user(request, format_html("{}: {}", quoted(name), error.message), messages.ERROR)
+            form.add_error(None, error)
         except InvalidOption as error:
             raise BadRequest("not a name") from error
-        except InactiveEngine:
-            self.message_user(request, _("The FIFO engine has no pauses."), messages.ERROR)
-        except NotInitialized:
-            text = _("The policy is not initialised yet: start a worker once.")
-            self.message_user(request, text, messages.ERROR)
-        else:
-            text = (
-                _("%s is paused. Its running runs end as usual.")
-                if action == "pause"
-                else _("%s is resumed.")
-            )
-            self.message_user(request, text % quoted(name), messages.SUCCESS)
+        if form.errors:
+            context = {"title": quoted(name), "form": form, "back_url": request.get_full_path()}
+            again = {"button": _("Pause"), "fields": {"_pause": ""}} if "_pause" in request.POST else {}
+            return self.render_page(request, "question.html", context | again)
+        self.message_user(request, f"{quoted(name)}: {form.switch or form.pause.text}.", messages.SUCCESS)
+        if self.kind == "queue" and "_pause" in request.POST and queue_problem(name):
+            text = _("No backend in TASKS has the queue %s, so its pause may hold nothing back.")
+            self.message_user(request, text % quoted(name), messages.WARNING)
         return HttpResponseRedirect(request.get_full_path())
 
 

@@ -15,7 +15,7 @@ from django.utils.formats import get_format
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from tenantfair.admin.base.theme import checkbox, text_area, text_input
+from tenantfair.admin.base.theme import text_input
 from tenantfair.core.display import printable
 from tenantfair.core.values import MAX_DELAY
 from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidTenant, NotInitialized
@@ -133,28 +133,6 @@ class RateField(forms.CharField):
             raise ValidationError(message, code="invalid_rate") from error
 
 
-class QueuesField(forms.CharField):
-    """Names of queues, one on each line, cleaned to a sorted list."""
-
-    def __init__(self, **kwargs: Any) -> None:
-        super().__init__(widget=text_area(rows="3"), required=False, **kwargs)
-
-    def prepare_value(self, value: Any) -> Any:
-        return "\n".join(value) if isinstance(value, list) else value
-
-    def to_python(self, value: Any) -> Any:
-        text = super().to_python(self.prepare_value(value)) or ""
-        return sorted({line.strip() for line in text.splitlines()} - {""})
-
-    def has_changed(self, initial: Any, data: Any) -> bool:
-        return not self.disabled and self.to_python(initial) != self.to_python(data)
-
-
-def switch_field(label: Any, help_text: Any) -> forms.BooleanField:
-    """Return an optional checkbox."""
-    return forms.BooleanField(label=label, help_text=help_text, required=False, widget=checkbox())
-
-
 def typed_tenant(text: str) -> str:
     """Return a search term in the form that tenant ids have: trimmed and normalized to NFC."""
     return unicodedata.normalize("NFC", text.strip())
@@ -183,9 +161,15 @@ def value_text(value: object) -> str:
     """Return an option's value in words."""
     if isinstance(value, bool):
         return _("yes") if value else _("no")
-    return printable(", ".join(value) if isinstance(value, list) else str(value or "")) or "-"
+    return _("unlimited") if value == UNLIMITED else printable(str(value or "")) or "-"
 
 
 def values_text(form: forms.BaseForm, names: list[str], values: Mapping[str, Any]) -> list[str]:
     """Return the label and the value of each named field, for the message about a conflict."""
     return [f"{form.fields[name].label}: {value_text(values[name])}" for name in names]
+
+
+def changes_text(form: forms.BaseForm, names: list[str]) -> str:
+    """Return the label of each named field, with its value before and after."""
+    pairs = zip(names, values_text(form, names, form.initial), strict=True)
+    return "; ".join(f"{before} → {value_text(form.cleaned_data[name])}" for name, before in pairs)

@@ -19,7 +19,6 @@ from django.utils.translation import gettext_lazy
 from tenantfair.admin.base import names
 from tenantfair.core import display
 from tenantfair.core.display import printable
-from tenantfair.core.reasons import WORDING, Cause
 from tenantfair.policy.aside import is_aside_at
 from tenantfair.runs.reading.searching import SHORT_ID_DIGITS, short_name
 
@@ -82,11 +81,6 @@ def badge(kind: str, label: object) -> SafeString:
 def state_badge(word: str) -> SafeString:
     """Return the badge of a run's state."""
     return badge(word, STATE_LABELS[word])
-
-
-def cause_badge(cause: Cause) -> SafeString:
-    """Return the badge of the cause of a wait."""
-    return badge(cause, WORDING[cause].label)
 
 
 def tenant_cell(scope_key: str) -> SafeString:

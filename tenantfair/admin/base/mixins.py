@@ -16,6 +16,7 @@ from django.contrib.admin.views.main import PAGE_VAR
 from django.contrib.admin.widgets import url_params_from_lookup_dict
 from django.contrib.auth import get_permission_codename
 from django.contrib.contenttypes.models import ContentType
+from django.core import checks
 from django.core.exceptions import PermissionDenied
 from django.db import connections, transaction
 from django.db.models import Model, QuerySet
@@ -49,9 +50,10 @@ from tenantfair.admin.base.databases import (
     url_name,
 )
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.pauses import pause_notes
+from tenantfair.admin.base.pauses import pause_notes, pause_of
 from tenantfair.admin.base.tenancy import TenancyMixin, has_tenants, page_context
 from tenantfair.admin.base.theme import STYLE_SHEETS
+from tenantfair.checks.catalog import CHECKS
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, InvalidTenant, RunBusy, RunNotFound, StaleVersion
 from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Policy, Run
@@ -125,6 +127,13 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
     class Media:
         css: ClassVar = {"all": STYLE_SHEETS}
 
+    def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
+        errors = super().check(**kwargs)
+        if self.list_editable and self.model is not PeriodicTask:
+            refusal = CHECKS["tenantfair.E015"]
+            errors.append(checks.Error(refusal.meaning, refusal.hint, type(self), refusal.id))
+        return errors
+
     @property
     def urls(self) -> list[Any]:
         """The URL patterns, each of which refuses a user to whom the page is not open."""
@@ -187,8 +196,12 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
         access = Access(self.admin_site, request)
         context["is_limited"] = access.is_limited
         context["pause_notes"] = pause_notes(access, getattr(obj, "scope_key", None))
+        if isinstance(obj, Partition | Policy):
+            context["pause"] = pause_of(obj, with_origin=False)
         if isinstance(obj, Run | Batch | Partition):
             context["explanation"] = why = _explanation(access, obj)
+            if why and why.limited_by == "parent" and why.parent is None:
+                context["advice"] = _("This limit is set for a parent that you cannot see.")
             if why and why.reason == "paused" and why.subject != "batch":
                 context["is_explained_by_pause"] = why.limited_by in {"domain", "tenant", "parent", "move"}
         return super().render_change_form(request, context, *args, **kwargs)

@@ -16,11 +16,12 @@ from django.utils import timezone
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
+from tenantfair import policy
 from tenantfair.admin.base.access import unless_denied
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import duration, scope_label
-from tenantfair.admin.base.pauses import all_paused, origin_text, with_end
+from tenantfair.admin.base.pauses import all_paused, origin_text, paused_queues, with_end
 from tenantfair.core.display import printable, quoted
 from tenantfair.core.reasons import LOCK_ADVICE, READ_ONLY_ADVICE, WORDING
 from tenantfair.exceptions import InvalidTenant
@@ -479,10 +480,8 @@ def _domain_paused(problem: Problem, links: Links) -> Alert:
 
 
 def _queues_paused(problem: Problem, links: Links) -> Alert:
-    headline = _("Paused queues: %s.") % problem.name
-    if url := links.page(Queue):
-        return _alert(problem, headline, _origin(problem, links), _("Show the queues"), url)
-    return _alert(problem, headline, _origin(problem, links), _("Open the policy"), links.page(Policy))
+    headline = paused_queues(policy.get_default(using=links.access.using))
+    return _alert(problem, headline, _origin(problem, links), _("Show the queues"), links.page(Queue))
 
 
 def _tasks_paused(problem: Problem, links: Links) -> Alert:

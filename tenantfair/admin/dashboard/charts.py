@@ -20,7 +20,7 @@ from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import link
 from tenantfair.monitoring import Figures
-from tenantfair.monitoring.activity import BUCKETS, Period, Point, corrected_series
+from tenantfair.monitoring.activity import BUCKETS, Period, Point, cancels_since, corrected_series
 
 HEIGHT: Final = 110
 # The share of its column that a bar fills.
@@ -80,7 +80,9 @@ def activity(figures: Figures, links: Links, period: Period) -> dict[str, Any]:
     """Return the three charts of a period, and the same numbers as table rows, the newest first."""
     points = corrected_series(period, using=figures.using)
     width = timedelta(seconds=BUCKETS[period][0])
-    arrivals = [figures.trend.arrivals(point.start, width.seconds, point.starts) for point in points]
+    is_readable = "tenantfair_auditentry" in figures.readable
+    cancels = cancels_since(points[0].start - width, using=figures.using) if is_readable else []
+    arrivals = [figures.trend.arrivals(each.start, width.seconds, each.starts, cancels) for each in points]
     rows = [
         (
             _clock_time(point.start),

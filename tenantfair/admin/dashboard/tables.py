@@ -14,14 +14,14 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.causes import causes
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.databases import has_many_databases
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import badge, cause_badge, duration, highlight, link, moment, with_detail
+from tenantfair.admin.base.markup import duration, highlight, link, moment, with_detail
 from tenantfair.admin.runs.filters import PERIODS, RunFilters
 from tenantfair.admin.runs.listing import failed_runs
 from tenantfair.core.display import printable, quoted
-from tenantfair.core.reasons import WORDING
 from tenantfair.core.values import listed_queues
 from tenantfair.db.plans import without_sorts
 from tenantfair.models import Run
@@ -30,7 +30,6 @@ from tenantfair.monitoring import Count, Figures, TenantLoad, Wait
 from tenantfair.monitoring.activity import LATEST_FAILURES, POISONED, Period, failure_groups
 from tenantfair.monitoring.figures import LIVE_ROWS
 from tenantfair.monitoring.findings.failures import last_error
-from tenantfair.monitoring.queue_waits import targets
 from tenantfair.monitoring.retries import NONE_APART, Apart, read_apart
 from tenantfair.runs.reading.searching import ERROR_CLASS, SHORT_ID_DIGITS
 
@@ -59,10 +58,11 @@ def waits(figures: Figures, links: Links) -> Table:
     queues = listed_queues() | {wait.queue for wait in figures.waits() if wait.queue}
     shown = [*late.values(), *(pair for pairs in by_cause.values() for pair in pairs[:MAX_ROWS_PER_CAUSE])]
     apart = read_apart([tenant.scope_key for _wait, tenant in shown], using=links.access.using)
+    named = causes(wait for wait, _tenant in shown)
     rows = [
         {
             "tenant": links.tenant(tenant.scope_key),
-            "cause": _cause(wait),
+            "cause": named[wait],
             "wait": _age(wait, is_late=tenant.scope_key in late, names_queue=len(queues) > 1),
             "backlog": _held_back(tenant, apart.get(tenant.scope_key, NONE_APART), links),
         }
@@ -89,16 +89,6 @@ def _age(wait: Wait, *, is_late: bool, names_queue: bool) -> str:
     if names_queue and wait.queue:
         return with_detail(duration(wait.wait), _("in the queue %s") % quoted(wait.queue))
     return duration(wait.wait)
-
-
-def _cause(wait: Wait) -> SafeString:
-    """Return the badge of a wait. Beside it, a tenant may be seen with fewer running runs than its cap."""
-    target = targets().get(wait.queue or "")
-    if wait.cause == "workers_full" and target is not None and wait.wait <= target:
-        return badge("in_time", WORDING[wait.cause].label)
-    cause = cause_badge(wait.cause)
-    is_below_cap = wait.is_between_runs and wait.cause == "at_cap"
-    return with_detail(cause, _("its next run is starting")) if is_below_cap else cause
 
 
 def _held_back(tenant: TenantLoad, apart: Apart, links: Links) -> SafeString:

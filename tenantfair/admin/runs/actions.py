@@ -1,67 +1,37 @@
-"""Cancels, retries or hastens runs after asking: the chosen ones, or all that match a list's filters."""
+"""The actions on runs: their words, their permissions, and the report of what they did."""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any, ClassVar, Final
-from uuid import UUID
 
 from django.contrib import messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
-from django.contrib.admin.options import IncorrectLookupParameters
-from django.contrib.admin.views.main import ERROR_FLAG, ORDER_VAR, PAGE_VAR
-from django.core import signing
-from django.core.exceptions import BadRequest, PermissionDenied
-from django.db.models import Exists, OuterRef, Q, QuerySet
-from django.db.models.lookups import IsNull, LessThanOrEqual
+from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.formats import number_format
 from django.utils.functional import Promise
-from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
 
-from tenantfair import databases, frameworks, policy, runs
+from tenantfair import policy, runs
 from tenantfair.admin.base import names
-from tenantfair.admin.base.access import Access, record
-from tenantfair.admin.base.databases import DATABASE_VAR, current_alias, has_many_databases
-from tenantfair.admin.base.forms import typed_tenant
+from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.links import shown_tenant
-from tenantfair.admin.base.markup import code, short_id, state_badge, task_name
-from tenantfair.admin.base.mixins import BoundedAdminMixin, M, ReadOnlyAdminMixin, is_confirmed, selects_all
+from tenantfair.admin.base.markup import short_id, task_name
+from tenantfair.admin.base.mixins import BoundedAdminMixin, M, ReadOnlyAdminMixin
 from tenantfair.admin.base.theme import STYLE_SHEETS
-from tenantfair.admin.runs.filters import (
-    BATCH,
-    DUE,
-    PARAMETERS,
-    RETRYING,
-    SCOPE,
-    SEARCH,
-    TENANT,
-    RunFilters,
-    with_typed_tenant,
-)
+from tenantfair.admin.runs.filters import TENANT, with_typed_tenant
 from tenantfair.db.plans import index_scans_only
-from tenantfair.exceptions import BatchClosed, RunBusy, RunNotActive, RunNotFound, UniqueKeyTaken
-from tenantfair.models import Batch, Run
-from tenantfair.models.runs import FAILED_AT
+from tenantfair.models import Run
 from tenantfair.runs import states
 from tenantfair.runs.actions import single
-from tenantfair.runs.actions.bulk import PartialResult, all_locked, cancel_batches, change_all
-from tenantfair.runs.actions.selection import not_spared
-from tenantfair.runs.states import database_now
-from tenantfair.runs.successors import serial_keys
 
 # How many runs one request changes at most, so that it ends within a proxy's timeout.
 RUNS_PER_REQUEST: Final = 50_000
 # How many runs a confirmation names that share a worker with a cancelled one.
 _MOST_NEIGHBOURS: Final = 20
-
-_FILTERS: Final = PARAMETERS | {SEARCH}
-# The parameters of a list that do not filter.
-_PRESENTATION: Final = frozenset({PAGE_VAR, ORDER_VAR, ERROR_FLAG})
 
 
 class RunActionsMixin(ReadOnlyAdminMixin[M]):
@@ -187,7 +157,7 @@ def listed_state(run: Run) -> str:
     return str(vars(run)["derived"])
 
 
-def _neighbours(
+def neighbours(
     page: BoundedAdminMixin[Run], request: HttpRequest, action: RunAction, affected: QuerySet[Run]
 ) -> dict[str, Any] | None:
     """Return the first visible runs that a cancel leaves running beside `affected`; None without any."""
@@ -202,84 +172,6 @@ def _neighbours(
         found = list(others[: _MOST_NEIGHBOURS + 1])
     lines = [(short_id(run.run_id), task_name(run.task_path), shown_tenant(run.scope_key)) for run in found]
     return {"runs": lines[:_MOST_NEIGHBOURS], "has_more": len(lines) > _MOST_NEIGHBOURS} if lines else None
-
-
-# The chosen runs
-
-
-def act_on_chosen(
-    page: BoundedAdminMixin[Run], request: HttpRequest, queryset: QuerySet[Run], action: RunAction
-) -> HttpResponse | None:
-    """Ask for confirmation, then change each chosen run separately."""
-    if not is_confirmed(request):
-        return _confirm_chosen(page, request, list(queryset), action)
-    report(page, request, action, **_change_chosen(page, request, list(queryset), action))
-    return None
-
-
-def _confirm_chosen(
-    page: BoundedAdminMixin[Run], request: HttpRequest, chosen: list[Run], action: RunAction
-) -> HttpResponse:
-    held = action.held_tasks()
-    fitting = {run.pk for run in chosen if listed_state(run) in action.states and run.task_path not in held}
-    possible = len(fitting)
-    return page.confirmation(
-        request,
-        action=action.name,
-        title=str(action.title),
-        question=action.ask(possible),
-        explanation=action.explanation,
-        possible=possible,
-        neighbours=_neighbours(page, request, action, Run.objects.filter(pk__in=[run.pk for run in chosen])),
-        columns=[_("run"), _("state"), _("tenant"), _("task")],
-        rows=[
-            {
-                "object_id": run.pk,
-                "cells": [
-                    run.run_id,
-                    state_badge(vars(run)["word"]),
-                    shown_tenant(run.scope_key),
-                    code(frameworks.task_name(run.task_path)),
-                ],
-                "left_alone": run.pk not in fitting,
-            }
-            for run in chosen
-        ],
-    )
-
-
-def _change_chosen(
-    page: BoundedAdminMixin[Run], request: HttpRequest, chosen: list[Run], action: RunAction
-) -> Counter[str]:
-    counted, changed = Counter[str](), Counter[tuple[str, str, str]]()
-    held = action.held_tasks()
-    if action is CANCEL:
-        by_id = {run.pk: run for run in chosen}
-        behind = serial_keys.last_first(Run.objects.using(current_alias()).filter(pk__in=by_id), by_id)
-        chosen = [by_id[pk] for pk in dict.fromkeys([*behind, *by_id])]
-    for run in chosen:
-        if listed_state(run) not in action.states:
-            counted["unfit"] += 1
-            continue
-        if run.task_path in held:
-            counted["held"] += 1
-            continue
-        try:
-            action.operation(run.run_id, tenant_id=runs.ALL_TENANTS, using=current_alias())
-        except RunBusy:
-            counted["busy"] += 1
-        except UniqueKeyTaken:
-            counted["taken"] += 1
-        except (BatchClosed, RunNotActive, RunNotFound):
-            counted["unfit"] += 1
-        else:
-            counted["done"] += 1
-            changed[run.scope_key, run.task_path, run.queue_name] += 1
-            page.log_change(request, run, action.log)
-    for (scope_key, task, queue), number in changed.items():
-        names = {"task": task, "queue": queue}
-        record(f"{action.transition.name}_many", scope_key, before=names, after={"changed": number})
-    return counted
 
 
 def report(
@@ -329,193 +221,3 @@ def report(
 def _with_number(text: Promise, number: int) -> str:
     """Format a plural message with its number, using the reader's thousands separator."""
     return str(text % number).replace(str(number), number_format(number, force_grouping=True), 1)
-
-
-# All runs that match
-
-
-@dataclass(frozen=True, slots=True)
-class _Progress:
-    """When the confirmation was first shown, and the id of the last run that the action has reached."""
-
-    asked_at: datetime
-    after: int = 0
-
-    def sign(self, salt: str) -> str:
-        return signing.dumps([self.asked_at.isoformat(), self.after], salt=salt)
-
-    @classmethod
-    def read(cls, signed: str, salt: str) -> _Progress:
-        try:
-            asked_at, after = signing.loads(signed, salt=salt)
-        except signing.BadSignature:
-            raise BadRequest("This action was not confirmed with these filters.") from None
-        return cls(datetime.fromisoformat(asked_at), after)
-
-
-def _has_only_own_filters(request: HttpRequest) -> bool:
-    """Return whether the URL has only our filters. An action on all matches would ignore any other."""
-    database = {DATABASE_VAR} if has_many_databases() else set()
-    return request.GET.keys() <= _FILTERS | _PRESENTATION | database
-
-
-def confirmation_url(page: BoundedAdminMixin[Run], request: HttpRequest, action: RunAction) -> str:
-    """Return the URL of the confirmation for the list that the request shows."""
-    return page.url(action.bulk_view, query=_query(request))
-
-
-def bulk_tools(
-    page: BoundedAdminMixin[Run], request: HttpRequest, filters: RunFilters
-) -> list[tuple[str, Any]]:
-    """Return the URL and label of each action that the user may apply to all runs of this list."""
-    if not filters.conditions() or filters.run_id or not _has_only_own_filters(request):
-        return []
-    return [
-        (confirmation_url(page, request, action), action.bulk_title)
-        for action in ACTIONS
-        if action.is_allowed(page, request) and not action.states.isdisjoint(filters.states)
-        if action is not RUN_NOW or filters.state
-    ]
-
-
-def action_on_all(page: BoundedAdminMixin[Run], request: HttpRequest) -> RunAction | None:
-    """Return the action that a list's form asks for, if it is one of ours and all runs are selected."""
-    if not selects_all(request) or is_confirmed(request) or not _has_only_own_filters(request):
-        return None
-    # A list can have a form above and below its rows; the index names the one that was sent.
-    posted = {str(index): name for index, name in enumerate(request.POST.getlist("action"))}
-    name = posted.get(request.POST.get("index", "0"))
-    action = next((action for action in ACTIONS if action.name == name), None)
-    return action if action and action.is_allowed(page, request) else None
-
-
-def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: HttpRequest) -> HttpResponse:
-    """Ask on GET. On POST change the runs, and ask again if one request could not reach them all."""
-    if not (page.has_view_or_change_permission(request) and action.is_allowed(page, request)):
-        raise PermissionDenied
-    visible = page.get_queryset(request)
-    salt = f"tenantfair.admin.{action.bulk_view}.{current_alias()}?{_query(request)}"
-    # If the search finds other tenants by then, the user has not confirmed their runs.
-    salt += "".join(f" {key}" for key in names.search(typed_tenant(request.GET.get(SEARCH, ""))))
-    if request.method == "POST":
-        progress = _Progress.read(request.POST.get("position", ""), salt)
-    else:
-        progress = _Progress(database_now(current_alias()))
-    try:
-        filters = RunFilters.parse(request.GET, now=progress.asked_at)
-    except IncorrectLookupParameters:
-        filters = None
-    if filters is None or not _has_only_own_filters(request):
-        return _refuse(page, request, _("These filters are not valid. Nothing was changed."))
-    if not filters.conditions():
-        text = _("Choose a filter first: all runs cannot be changed at once. Nothing was changed.")
-        return _refuse(page, request, text)
-    if _names_hidden_tenant(page, request, filters):
-        return _refuse(page, request, _("You can see no run of this tenant. Nothing was changed."))
-
-    filters = filters.searching(visible, in_payload=page.has_payload_permission(request))
-    matching = _confirmed_runs(visible, filters, progress.asked_at).exclude(task_path__in=action.held_tasks())
-    allowed = not_spared(action.transition, names_task=bool(filters.task))
-    matching, spared = matching.filter(allowed), matching.exclude(allowed)
-    list_url = page.url("changelist", query=_query(request))
-    batch_ids = _whole_batches(matching, filters) if action is CANCEL else []
-    if request.method == "POST":
-        described: dict[str, Any] = {"scope_key": filters.scope_key, "filters": _for_audit(filters, action)}
-        if batch_ids and not cancel_batches(databases.get(current_alias()), batch_ids, **described):
-            outcome = all_locked(action.transition, matching)
-        else:
-            outcome = change_all(
-                action.transition, matching, limit=RUNS_PER_REQUEST, after=progress.after, **described
-            )
-        report(page, request, action, done=outcome.changed, busy=outcome.locked, taken=outcome.key_taken)
-        if not isinstance(outcome, PartialResult):
-            if not (outcome.changed or outcome.locked or outcome.key_taken):
-                page.message_user(request, _("No run matches any longer."), messages.INFO)
-            return HttpResponseRedirect(list_url)
-        progress = _Progress(progress.asked_at, outcome.last_id)
-
-    remaining = change_all(action.transition, matching, after=progress.after, dry_run=True)
-    notes = [action.explanation, _("Runs that are enqueued or fail from now on are left alone.")]
-    if allowed and states.ids_in_states(spared.using(current_alias()), action.transition.states):
-        notes.append(_("The runs of on_end tasks are left alone, unless you filter by their task."))
-    if action.held_tasks():
-        notes.append(_("The runs of paused tasks are left alone."))
-    if batch_ids:
-        notes.append(_("Their batches are cancelled too, so nothing follows them."))
-    if remaining.key_taken:
-        text = ngettext(
-            "%d more run matches, but another run has its unique key.",
-            "%d more runs match, but other runs have their unique keys.",
-            remaining.key_taken,
-        )
-        notes.append(text % remaining.key_taken)
-    has_begun = request.method == "POST"
-    button = _("Continue") if has_begun else _("Yes, I’m sure")  # noqa: RUF001 - Django's text
-    context = {
-        "title": action.bulk_title,
-        "question": action.ask(remaining.changed),
-        "facts": filters.in_words(),
-        "notes": notes,
-        "neighbours": _neighbours(page, request, action, matching),
-        "fields": {"position": progress.sign(salt)},
-        "button": button if remaining.changed else "",
-        "has_begun": has_begun,
-        "back_url": list_url,
-    }
-    return page.render_page(request, "question.html", context)
-
-
-def _names_hidden_tenant(page: BoundedAdminMixin[Run], request: HttpRequest, filters: RunFilters) -> bool:
-    """Return whether limited staff name a tenant that is not theirs, whose history would get an entry."""
-    if filters.scope_key is None or not Access(page.admin_site, request).is_limited:
-        return False
-    visible = page.get_queryset(request).filter(scope_key=filters.scope_key)
-    return not any(visible.filter(index).exists() for index in states.INDEXED_BY_TENANT)
-
-
-def _confirmed_runs(visible: QuerySet[Run], filters: RunFilters, asked_at: datetime) -> QuerySet[Run]:
-    """Return the runs that match, without those that were enqueued or failed after `asked_at`."""
-    not_failed_later = Q(IsNull(FAILED_AT, True)) | Q(LessThanOrEqual(FAILED_AT, asked_at))
-    return visible.filter(*filters.conditions().values(), not_failed_later, enqueued_at__lte=asked_at)
-
-
-def _whole_batches(matching: QuerySet[Run], filters: RunFilters) -> list[UUID]:
-    """Return the open batches of the matching runs, if the filters name only a tenant or a batch."""
-    conditions = filters.conditions()
-    if not conditions.keys() <= {SCOPE, BATCH} or not databases.get(current_alias()).value("has_batches"):
-        return []
-    # By their runs, because the user may not see all of them, and has confirmed no later ones.
-    has_runs = Exists(matching.filter(batch_id=OuterRef("pk"), finished_at=None))
-    batches = Batch.objects.using(current_alias()).filter(*conditions.values(), has_runs, finished_at=None)
-    return list(batches.values_list("pk", flat=True))
-
-
-def _for_audit(filters: RunFilters, action: RunAction) -> dict[str, Any]:
-    states = [state for state in filters.states if state in action.states]
-    values: dict[str, Any] = {
-        "state": filters.state and ([filters.state] if filters.state in (DUE, RETRYING) else states),
-        "task": filters.task,
-        "queue": filters.queue,
-        "error": filters.error,
-        "worker": filters.worker,
-        "batch": filters.batch_id and str(filters.batch_id),
-        "since": filters.since and filters.since.isoformat(),
-        "until": filters.until and filters.until.isoformat(),
-        "run_id": filters.run_id and str(filters.run_id),
-        # These may be payloads, which the history must not hold.
-        "serial_key": bool(filters.serial_key),
-        "search": bool(filters.search and not filters.run_id),
-    }
-    return {name: value for name, value in values.items() if value}
-
-
-def _query(request: HttpRequest) -> str:
-    query = request.GET.copy()
-    for name in _PRESENTATION:
-        query.pop(name, None)
-    return query.urlencode()
-
-
-def _refuse(page: BoundedAdminMixin[Run], request: HttpRequest, text: str) -> HttpResponse:
-    page.message_user(request, text, messages.ERROR)
-    return HttpResponseRedirect(page.url("changelist"))

@@ -27,12 +27,7 @@ from tenantfair import frameworks
 from tenantfair.admin.base import names
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import TENANTLESS_ID, to_object_id, to_scope_key
-from tenantfair.admin.base.markup import (
-    STATE_LABELS,
-    TENANTLESS_LABEL,
-    exact_time,
-    lazy_label,
-)
+from tenantfair.admin.base.markup import STATE_LABELS, TENANTLESS_LABEL, exact_time, lazy_label
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.core.display import printable
 from tenantfair.models import Partition, Run

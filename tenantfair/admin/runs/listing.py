@@ -21,7 +21,6 @@ from tenantfair.admin.base import counts, names
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import count_up_to, surveyed_due
 from tenantfair.admin.base.databases import DatabaseChangeList, current_alias
-from tenantfair.admin.runs.actions import bulk_tools
 from tenantfair.admin.runs.arguments import with_arguments
 from tenantfair.admin.runs.filters import (
     BATCH,
@@ -36,6 +35,7 @@ from tenantfair.admin.runs.filters import (
     UNTIL,
     RunFilters,
 )
+from tenantfair.admin.runs.matching import bulk_tools
 from tenantfair.core.task_paths import task_paths
 from tenantfair.db.plans import OneOf, index_scans_only, without_sorts
 from tenantfair.models import Run
@@ -209,7 +209,9 @@ def _of_any_state(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     sources = [*newest, *_failures(queryset, filters)]
     # With only a tenant every entry matches, so no source is read further than the pages reach.
     window = counts.DEPTH + 1 if filters.conditions().keys() == {SCOPE} else WINDOW
-    return _scan(queryset, sources, filters, F("id").desc(), window=window)
+    # With statistics from before a burst of failures, PostgreSQL would sort them all.
+    with without_sorts(queryset.db):
+        return _scan(queryset, sources, filters, F("id").desc(), window=window)
 
 
 def _scan(

@@ -10,7 +10,7 @@ from django.contrib import admin
 from django.contrib.admin.utils import quote
 from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
-from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
@@ -21,32 +21,17 @@ from tenantfair import frameworks
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import on_others
 from tenantfair.admin.base.links import Links, shown_tenant, to_scope_key
-from tenantfair.admin.base.markup import (
-    code,
-    moment,
-    short_id,
-    tenant_cell,
-    with_detail,
-)
-from tenantfair.admin.base.mixins import batched_path
+from tenantfair.admin.base.markup import code, moment, short_id, tenant_cell, with_detail
+from tenantfair.admin.base.mixins import Gone, batched_path
 from tenantfair.admin.base.theme import ThemedModelAdmin
-from tenantfair.admin.runs.actions import (
-    ACTIONS,
-    CANCEL,
-    RETRY,
-    RUN_NOW,
-    RunActionsMixin,
-    act_on_chosen,
-    act_on_matching,
-    action_on_all,
-    confirmation_url,
-    listed_state,
-)
+from tenantfair.admin.runs.actions import ACTIONS, CANCEL, RETRY, RUN_NOW, RunActionsMixin, listed_state
 from tenantfair.admin.runs.arguments import excerpt
 from tenantfair.admin.runs.attempts import error_summary
+from tenantfair.admin.runs.chosen import act_on_chosen
 from tenantfair.admin.runs.details import PAYLOAD, RunDetailsMixin, load_details, sections
 from tenantfair.admin.runs.filters import FILTERS, OLDER, PARAMETERS, SCOPE
 from tenantfair.admin.runs.listing import RunChangeList, search
+from tenantfair.admin.runs.matching import act_on_matching, action_on_all, confirmation_url
 from tenantfair.admin.runs.signals import signal_url, signal_view
 from tenantfair.core.display import printable
 from tenantfair.models import Run
@@ -151,7 +136,7 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
             [str(pk)] if (pk := find()) else [f"{pk}@{alias}" for alias, pk in on_others(find).items() if pk]
         )
         if not keys:
-            raise Http404
+            raise Gone
         return HttpResponseRedirect(self.url("change", quote(keys[0])))
 
     def render_change_form(

@@ -39,8 +39,15 @@ def tenant_url(page: TenantAdmin, scope_key: str) -> str:
     return page.url("change", quoted_id(scope_key))
 
 
+def sees_parent(page: TenantAdmin, request: HttpRequest, group_key: str | None) -> bool:
+    """Return whether a tenant is in no group, or in one whose parent this user may see."""
+    return group_key is None or page.get_queryset(request).filter(pk=group_key).exists()
+
+
 def _may_remove(page: TenantAdmin, request: HttpRequest, scope_key: str) -> bool:
-    if not request.user.has_perm(_REMOVE_PERMISSION):
+    # It would come back without its parent, and so without limits that this user cannot even see.
+    parent = Partition.objects.using(current_alias()).filter(pk=scope_key).values_list("group_key", flat=True)
+    if not request.user.has_perm(_REMOVE_PERMISSION) or not sees_parent(page, request, parent.first()):
         return False
     if page.has_change_permission(request):
         return True
@@ -88,7 +95,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
                     page.message_user(request, _("The tenant %s was removed.") % name, messages.SUCCESS)
                 else:
                     text = _(
-                        "%(tenant)s is still on the database %(database)s. Only its rows here were deleted."
+                        "The tenant %(tenant)s is still on %(database)s. Only its rows here were deleted."
                     )
                     page.message_user(
                         request, text % {"tenant": name, "database": step.remains_on}, messages.WARNING
@@ -97,7 +104,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
             page.message_user(request, _why_not_yet(step), messages.WARNING)
         remaining = remove_tenant(tenant, dry_run=True, using=using)
     except InvalidOption:
-        text = _("%s has members. Remove them or give them another parent first.") % name
+        text = _("The tenant %s has members. Remove them or give them another parent first.") % name
         page.message_user(request, text, messages.ERROR)
         return HttpResponseRedirect(back_url)
     if remaining.remains_on is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import zip_longest
 from typing import Any, ClassVar
 
 from django import forms
@@ -12,25 +13,22 @@ from django.db import transaction
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.utils.html import format_html
-from django.utils.timezone import now
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
 
 from tenantfair import policy
 from tenantfair.admin.base.databases import current_alias
-from tenantfair.admin.base.forms import PauseLengthField, cap_field, require_option_support
+from tenantfair.admin.base.forms import cap_field, require_option_support
 from tenantfair.admin.base.links import shown_tenant, to_object_id
 from tenantfair.admin.base.markup import scope_label
 from tenantfair.admin.base.mixins import is_confirmed
-from tenantfair.admin.base.pauses import pause_text, reason_field, record_reason
+from tenantfair.admin.base.pauses import pause_of
+from tenantfair.admin.base.pausing import PauseForm, Switch
 from tenantfair.admin.base.versions import require_unchanged, row_version, shown_version
 from tenantfair.admin.tenants.actions import TenantAdmin
 from tenantfair.admin.tenants.forms import (
     change_text,
     has_hidden_members,
-    has_own_pause,
-    is_paused_as,
-    outlasts,
     override_text,
     require_initialized,
     to_tenant,
@@ -74,7 +72,8 @@ class _Change:
     def __init__(self, page: TenantAdmin, request: HttpRequest) -> None:
         self.page, self.request = page, request
         self.is_asked = self.is_direct or is_confirmed(request)
-        self.form = self.form_class(request.POST if self.is_asked else None)
+        # The chosen action stands for the control's button.
+        self.form = self.form_class({**request.POST.dict(), "_pause": ""} if self.is_asked else None)
 
     def apply(self, queryset: QuerySet[Partition]) -> HttpResponse | None:
         """Do what the request asks, and return the confirmation if there is something left to confirm."""
@@ -86,7 +85,8 @@ class _Change:
         tenants = list(queryset.order_by("scope_key"))
         versions = [shown_version(self.request, to_object_id(tenant.scope_key)) for tenant in tenants]
         if not self.form.is_valid() or None in versions:
-            return self._confirmation(tenants)
+            # After a mistake in the form, the user has not confirmed what has changed meanwhile.
+            return self._confirmation(tenants, versions if self.is_asked else [])
         outcomes, conflicts = Counter[str](), {}
         for tenant, shown in zip(tenants, versions, strict=True):
             try:
@@ -99,28 +99,26 @@ class _Change:
             if outcomes[outcome]:
                 level = messages.INFO if outcome == "unchanged" else messages.WARNING
                 self.page.message_user(self.request, text % outcomes[outcome], level)
-        return self._confirmation(list(conflicts), list(conflicts.values())) if conflicts else None
+        return self._confirmation(list(conflicts), [], list(conflicts.values())) if conflicts else None
 
     def _change(self, tenant: Partition, shown: int | None) -> str:
         """Return "done" or a key of `_LEFT_ALONE`. Raises `ValidationError` for a conflict."""
         if has_hidden_members(tenant, self.page.get_queryset(self.request)):
             return "shared"
-        while not self.is_done(tenant):
-            require_unchanged(
-                shown, tenant.partition_version, stored=self.stored(tenant), wanted=self.wanted()
-            )
+        while True:
             try:
                 with transaction.atomic(current_alias()):
-                    return self.write(tenant)
+                    return self.write(tenant, shown)
             except TenantMoved:
                 return "moved"
             except StaleVersion:
                 if (fresh := Partition.objects.using(current_alias()).filter(pk=tenant.pk).first()) is None:
-                    break
+                    return "unchanged"
                 vars(tenant).update(vars(fresh))
-        return "unchanged"
 
-    def _confirmation(self, tenants: list[Partition], conflicts: list[Any] | None = None) -> HttpResponse:
+    def _confirmation(
+        self, tenants: list[Partition], shown: list[Any], conflicts: Any = None
+    ) -> HttpResponse:
         attach_inspections(tenants)
         question = ngettext("Change %d tenant?", "Change %d tenants?", len(tenants)) % len(tenants)
         return self.page.confirmation(
@@ -136,14 +134,16 @@ class _Change:
             rows=[
                 {
                     "object_id": (object_id := to_object_id(tenant.scope_key)),
-                    "version": row_version(object_id, tenant.partition_version),
+                    "version": row_version(
+                        object_id, tenant.partition_version if version is None else version
+                    ),
                     "cells": [
                         shown_tenant(tenant.scope_key),
                         self.stored(tenant),
                         inspection_of(tenant).admitted_ready + inspection_of(tenant).admitted_claimed,
                     ],
                 }
-                for tenant in tenants
+                for tenant, version in zip_longest(tenants, shown)
             ],
         )
 
@@ -151,20 +151,12 @@ class _Change:
         """Raise `ValidationError` if the database accepts no such change."""
         raise NotImplementedError
 
-    def is_done(self, tenant: Partition) -> bool:
-        """Return whether the tenant is as the user wants it."""
-        return self.stored(tenant) == self.wanted()
-
     def stored(self, tenant: Partition) -> str:
         """Return the tenant's present value in words."""
         raise NotImplementedError
 
-    def wanted(self) -> str:
-        """Return the new value in words."""
-        raise NotImplementedError
-
-    def write(self, tenant: Partition) -> str:
-        """Write the value if the tenant still has its version, and return the outcome."""
+    def write(self, tenant: Partition, shown: int | None) -> str:
+        """Write the value unless the tenant has changed since the version `shown`. Return the outcome."""
         raise NotImplementedError
 
 
@@ -185,14 +177,12 @@ class ResetCap(_Change):
     def stored(self, tenant: Partition) -> str:
         return override_text(tenant.max_active)
 
-    def wanted(self) -> str:
-        return override_text(self.form.cleaned_data.get("cap"))
-
-    def write(self, tenant: Partition) -> str:
-        tenant_id, cap, before = (
-            to_tenant(tenant.scope_key),
-            self.form.cleaned_data.get("cap"),
-            tenant.max_active,
+    def write(self, tenant: Partition, shown: int | None) -> str:
+        tenant_id, before = to_tenant(tenant.scope_key), tenant.max_active
+        if (cap := self.form.cleaned_data.get("cap")) == before:
+            return "unchanged"
+        require_unchanged(
+            shown, tenant.partition_version, stored=self.stored(tenant), wanted=override_text(cap)
         )
         options: dict[str, Any] = {"expected_version": tenant.partition_version, "using": current_alias()}
         written = (
@@ -230,27 +220,23 @@ class Resume(_Change):
     def require_support(self) -> None:
         require_option_support(current_alias())
 
-    def is_done(self, tenant: Partition) -> bool:
-        # The pause of a tenant that a move holds may be that of the source.
-        return not tenant.paused
-
     def stored(self, tenant: Partition) -> str:
-        return pause_text(has_own_pause(tenant), tenant.paused_until)
+        return pause_of(tenant, with_origin=False).text
 
-    def wanted(self) -> str:
-        return pause_text(is_paused=False)
-
-    def write(self, tenant: Partition) -> str:
-        written = policy.resume(
-            to_tenant(tenant.scope_key), expected_version=tenant.partition_version, using=current_alias()
-        )
-        self.page.log_change(self.request, tenant, f"Paused: True -> False (version {written.version})")
+    def write(self, tenant: Partition, shown: int | None) -> str:
+        switch = getattr(self.form, "switch", Switch(is_paused=False))
+        pause = pause_of(tenant, with_origin=bool(switch.reason))
+        try:
+            if not switch.is_needed(pause, shown):
+                return "unchanged"
+        except ValidationError as error:
+            if error.code != "longer":
+                raise
+            return "longer"
+        version = switch.apply(pause, pause.version)
+        text = f"Paused: {pause.is_paused} -> {switch.is_paused} (version {version})"
+        self.page.log_change(self.request, tenant, text)
         return "done"
-
-
-class _PauseForm(forms.Form):
-    pause_for = PauseLengthField()
-    reason = reason_field()
 
 
 class Pause(Resume):
@@ -259,28 +245,4 @@ class Pause(Resume):
     action = "pause_scopes"
     title = gettext_lazy("Pause the chosen tenants")
     done = ngettext_lazy("%d tenant was paused.", "%d tenants were paused.")
-    form_class = _PauseForm
-
-    def is_done(self, tenant: Partition) -> bool:
-        return not tenant.is_held and is_paused_as(tenant, self.form.cleaned_data["pause_for"])
-
-    def wanted(self) -> str:
-        length = self.form.cleaned_data["pause_for"]
-        return pause_text(True, length and now() + length)
-
-    def write(self, tenant: Partition) -> str:
-        length = self.form.cleaned_data["pause_for"]
-        if outlasts(tenant, length):
-            return "longer"
-        written = policy.pause(
-            to_tenant(tenant.scope_key),
-            until=length,
-            expected_version=tenant.partition_version,
-            using=current_alias(),
-        )
-        record_reason(tenant.scope_key, self.form.cleaned_data["reason"])
-        after = f"until {written.paused_until}" if length else True
-        self.page.log_change(
-            self.request, tenant, f"Paused: {has_own_pause(tenant)} -> {after} (version {written.version})"
-        )
-        return "done"
+    form_class = PauseForm

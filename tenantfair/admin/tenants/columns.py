@@ -16,24 +16,18 @@ from tenantfair.admin.base import names
 from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.links import shown_tenant, to_object_id
 from tenantfair.admin.base.markup import (
-    cause_badge,
+    badge,
     code,
     duration,
     highlight,
     id_label,
     link,
-    moment,
     scope_label,
     with_detail,
 )
+from tenantfair.admin.base.pauses import pause_text
 from tenantfair.admin.base.versions import row_version
-from tenantfair.admin.tenants.listing import (
-    backlog_of,
-    inspection_of,
-    load_of,
-    queued_text,
-    stopping_text,
-)
+from tenantfair.admin.tenants.listing import backlog_of, inspection_of, load_of, queued_text
 from tenantfair.core.display import printable
 from tenantfair.core.reasons import WORDING
 from tenantfair.models import Partition
@@ -70,7 +64,8 @@ class TenantColumnsMixin:
         # A list puts the whole cell into a link.
         label = format_html("{}", shown_tenant(obj.scope_key, unnamed, is_linked=False))
         inspection = inspection_of(obj)
-        for applies, text in ((inspection.paused, _("paused")), (inspection.is_full, _("backlog full"))):
+        paused = pause_text(True, inspection.paused_until)
+        for applies, text in ((inspection.paused, paused), (inspection.is_full, _("backlog full"))):
             if applies:
                 label = format_html("{} {}", label, highlight(text))
         return label
@@ -116,23 +111,14 @@ class TenantColumnsMixin:
 
     @admin.display(description=gettext_lazy("cause"))
     def cause(self, obj: Partition) -> str | SafeString:
-        load, inspection = load_of(obj), inspection_of(obj)
-        wait = load and load.main_wait
-        cause = inspection.held_by if load is None else wait and wait.cause
-        if cause == "at_cap" and inspection.admitted_claimed < (inspection.cap or 0):
-            # The row shows fewer running runs than its cap, so it says why.
-            if inspection.stopping:
-                return with_detail(cause_badge(cause), stopping_text(inspection))
-            if wait and wait.is_between_runs:
-                return with_detail(cause_badge(cause), _("its next run is starting"))
-            if inspection.admitted_claimed + inspection.admitted_ready < (inspection.cap or 0):
-                return with_detail(cause_badge(cause), _("of its group or a queue"))
-            return with_detail(
-                cause_badge(cause), _("%s about to restart") % number(inspection.admitted_ready)
-            )
-        if not cause and vars(obj).get("apart", NONE_APART).held_by_paused_tasks:
-            return with_detail(cause_badge("paused"), _("a task"))
-        return cause_badge(cause) if cause else "-"
+        cause: SafeString | None = vars(obj).get("cause")
+        if cause:
+            return cause
+        if vars(obj).get("apart", NONE_APART).held_by_paused_tasks:
+            return badge("paused", _("task paused"))
+        # The database role may not read the load.
+        held_by = None if load_of(obj) else inspection_of(obj).held_by
+        return badge(held_by, WORDING[held_by].label) if held_by else "-"
 
     @admin.display(description=gettext_lazy("due, without a slot"))
     def queued(self, obj: Partition) -> str:
@@ -183,15 +169,6 @@ class TenantColumnsMixin:
             (inspection.parent, _("member of a group")),
         ]
         return "; ".join(text for applies, text in parts if applies) or "-"
-
-    @admin.display(description=gettext_lazy("held back by"))
-    def held_by(self, obj: Partition) -> str | SafeString:
-        inspection = inspection_of(obj)
-        if inspection.held_by is None:
-            return "-"
-        if inspection.held_until is None:
-            return str(WORDING[inspection.held_by].noun)
-        return format_html("{} ({})", WORDING[inspection.held_by].noun, moment(inspection.held_until))
 
     @admin.display(description=gettext_lazy("skipped until a run can start"))
     def parked(self, obj: Partition) -> str:

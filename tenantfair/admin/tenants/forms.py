@@ -3,39 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from copy import copy
-from datetime import timedelta
-from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from django import forms
 from django.core.exceptions import PermissionDenied, ValidationError
 from django.db.models import QuerySet
 from django.utils.html import format_html
-from django.utils.timezone import now
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import policy
 from tenantfair.admin.base.databases import current_alias, require_current_database
 from tenantfair.admin.base.forms import (
-    PauseLengthField,
     QuotaField,
     RateField,
     TenantField,
     WholeNumberField,
     cap_field,
     require_option_support,
-    switch_field,
     values_text,
 )
 from tenantfair.admin.base.markup import scope_label
-from tenantfair.admin.base.pauses import pause_text, reason_field, record_reason
-from tenantfair.admin.base.versions import require_unchanged, version_field
+from tenantfair.admin.base.pauses import pause_of
+from tenantfair.admin.base.pausing import PauseForm
+from tenantfair.admin.base.versions import version_field
 from tenantfair.admin.tenants.queue_caps import QueueCapField
 from tenantfair.models import Partition
 from tenantfair.policy.domain import has_default_cap
-from tenantfair.policy.options import SCHEDULING, Option, options_of
+from tenantfair.policy.options import CONFIGURABLE, Option, options_of
 from tenantfair.tenants import TENANTLESS_SCOPE
 
 if TYPE_CHECKING:
@@ -43,9 +38,8 @@ if TYPE_CHECKING:
 else:
     _PartitionForm = forms.ModelForm
 
-_DOUBLE_CLICK: Final = timedelta(seconds=5)
 # The options that have one field each.
-SINGLE_OPTIONS: Final = [option for option in SCHEDULING if option.kind != "queues"]
+SINGLE_OPTIONS: Final = [option for option in CONFIGURABLE if option.kind != "queues"]
 
 
 def to_tenant(scope_key: str) -> str | None:
@@ -62,24 +56,6 @@ def change_text(before: int | None, partition: Partition) -> str:
     """Return a change of an override for the log."""
     now = partition.max_active or "default"
     return f"Cap override: {before or 'default'} -> {now} (version {partition.partition_version})"
-
-
-def has_own_pause(tenant: Partition) -> bool:
-    """Return whether an operator has paused a tenant. While a move holds it, `paused` is always set."""
-    return bool(tenant.own_pause if tenant.is_held else tenant.paused)
-
-
-def is_paused_as(tenant: Partition, length: timedelta | None) -> bool:
-    """Return whether a tenant has the pause that the same request would have begun a moment ago."""
-    if not has_own_pause(tenant) or (length is None) != (tenant.paused_until is None):
-        return False
-    return not (length and tenant.paused_until) or abs(now() + length - tenant.paused_until) < _DOUBLE_CLICK
-
-
-def outlasts(tenant: Partition, length: timedelta | None) -> bool:
-    """Return whether a tenant's pause ends later than one of `length` would."""
-    end = tenant.paused_until
-    return has_own_pause(tenant) and length is not None and (end is None or end > now() + length)
 
 
 def has_hidden_members(tenant: Partition, visible: QuerySet[Partition]) -> bool:
@@ -99,15 +75,13 @@ def _option_field(option: Option) -> forms.Field:
             return QuotaField(required=False, min_value=1, max_value=option.maximum, **texts)
         case "rate":
             return RateField(required=False, **texts)
-        case "tenant":
-            return TenantField(required=False, **texts)
         case _:
-            return switch_field(**texts)
+            return TenantField(required=False, **texts)
 
 
 # The admin accepts a name in a fieldset only if the form declares that field, so `__init__` cannot add these.
 _OptionFields: Any = type(
-    "OptionFields", (forms.Form,), {option.name: _option_field(option) for option in SINGLE_OPTIONS}
+    "OptionFields", (PauseForm,), {option.name: _option_field(option) for option in SINGLE_OPTIONS}
 )
 
 
@@ -125,8 +99,6 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         gettext_lazy("Leave it empty to inherit the default cap."),
         required=False,
     )
-    pause_for = PauseLengthField()
-    reason = reason_field()
     expected_version = version_field()
 
     class Meta:
@@ -135,17 +107,11 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        if "_pause" in self.data or "_resume" in self.data:
-            self.data = copy(self.data)
-            self.data["paused"] = str("_pause" in self.data)  # type: ignore[index]  # a copy is mutable
         self.initial["expected_version"] = self.instance.partition_version
-        self.initial["pause_for"] = None
         stored = options_of(self.instance)
         for option in SINGLE_OPTIONS:
             self.initial[option.name] = getattr(stored, option.name)
-            # A browser omits an unticked checkbox, but it always sends the weight.
-            is_sent = option.name in self.data or (option.kind == "switch" and "weight" in self.data)
-            self.fields[option.name].disabled = self.is_bound and not is_sent
+            self.fields[option.name].disabled = self.is_bound and option.name not in self.data
         self._queue_caps = {
             name: field for name, field in self.fields.items() if isinstance(field, QueueCapField)
         }
@@ -156,7 +122,7 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
     @property
     def changed_options(self) -> list[str]:
         """The names of the scheduling options that the user has changed."""
-        names = [*(option.name for option in SINGLE_OPTIONS), *self._queue_caps, "pause_for"]
+        names = [*(option.name for option in SINGLE_OPTIONS), *self._queue_caps]
         return [name for name in names if name in self.changed_data]
 
     def clean_parent(self) -> str | None:
@@ -164,25 +130,23 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         former = self.initial["parent"]
         if parent == former:
             return parent
-        stored = Partition.objects.using(current_alias()).filter(pk__in={parent, former} - {None})
-        groups = dict(stored.values_list("scope_key", "group_key"))
-        if self.visible.filter(pk__in=groups).count() < len(groups):
+        if former is not None and not self.visible.filter(pk=former).exists():
             raise PermissionDenied
         if parent is None:
             return None
+        # The same words for a hidden tenant as for one that does not exist.
+        if self.visible.query.has_filters() and not self.visible.filter(pk=parent).exists():
+            raise ValidationError(_("The parent must be a tenant that you can see."), code="parent")
         require_current_database(parent)
+        stored = Partition.objects.using(current_alias()).filter(pk=parent).first()
         if parent == self.instance.scope_key:
             raise ValidationError(_("A tenant cannot be its own parent."), code="parent")
         if self.instance.group_key == self.instance.scope_key:
             raise ValidationError(_("This tenant has members, so it cannot have a parent."), code="parent")
-        if (
-            self.instance.is_held
-            or stored.filter(pk=parent).exclude(moved_to=None, moving_from=None).exists()
-        ):
-            raise ValidationError(
-                _("A tenant that is moving or has moved cannot join a group."), code="parent"
-            )
-        if groups.get(parent) not in {None, parent}:
+        if self.instance.is_held or (stored and stored.is_held):
+            text = _("A tenant that is moving or has moved cannot join a group.")
+            raise ValidationError(text, code="parent")
+        if stored and stored.group_key not in {None, parent}:
             raise ValidationError(_("That tenant has a parent, so it cannot be one."), code="parent")
         return parent
 
@@ -191,69 +155,35 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         for option in SINGLE_OPTIONS:
             if option.name in cleaned and cleaned[option.name] is None:
                 cleaned[option.name] = option.default
-        for name in ("pause_for", "reason"):
-            if cleaned.get(name) and not cleaned.get("paused"):
-                self.add_error(name, _("Pause too, or leave this empty."))
+        has_rate = cleaned.get("rate", True) or policy.get_default(using=current_alias()).rate
+        if cleaned.get("burst") and not has_rate and {"rate", "burst"} & {*self.changed_options}:
+            self.add_error("burst", _("A burst needs a rate."))
         require_initialized()
         _require_not_moved(self.instance)
-        if self.changed_options:
+        if self.changed_options or self.switch:
             require_option_support(current_alias())
         if not self.errors:
-            self._check_pause(cleaned)
-        if not self.errors:
             stored, wanted = self._describe(self.initial), self._describe(cleaned)
-            require_unchanged(
-                cleaned["expected_version"], self.instance.partition_version, stored=stored, wanted=wanted
-            )
-            cleaned["expected_version"] = self.instance.partition_version
+            self.compare(pause_of(self.instance), stored=stored, wanted=wanted)
         return cleaned
-
-    def _check_pause(self, cleaned: dict[str, Any]) -> None:
-        """Leave out a length that is in force already, and refuse a shorter one."""
-        row, length = self.instance, cleaned["pause_for"]
-        if not (length and has_own_pause(row)):
-            return
-        if is_paused_as(row, length):
-            cleaned["pause_for"] = None
-            self.changed_data.remove("pause_for")
-        elif cleaned["expected_version"] == row.partition_version and outlasts(row, length):
-            self.add_error("pause_for", _("The pause in force is longer. To shorten it, resume first."))
 
     def _describe(self, values: Mapping[str, Any]) -> str:
         """Return the cap and the changed options. An outdated page counts others' changes among its own."""
-        cap, names = override_text(values["max_active"]), self.changed_options
-        if not names:
-            return cap
-        texts = values_text(self, [name for name in names if name not in ("paused", "pause_for")], values)
-        if {"paused", "pause_for"} & {*names}:
-            length = values["pause_for"]
-            until = self.instance.paused_until if values is self.initial else length and now() + length
-            texts.append(pause_text(values["paused"], until))
-        return ", ".join([f"{self.fields['max_active'].label}: {cap}", *texts])
+        cap, texts = override_text(values["max_active"]), values_text(self, self.changed_options, values)
+        return ", ".join([f"{self.fields['max_active'].label}: {cap}", *texts]) if texts else cap
 
     def save_options(self, version: int) -> int:
-        """Write the changed options if `version` is the stored one, and return the new version."""
-        tenant = to_tenant(self.instance.scope_key)
-        changes = {
-            name: self.cleaned_data[name] for name in self.changed_options if name not in self._queue_caps
-        }
-        paused, until = changes.pop("paused", None), changes.pop("pause_for", None)
+        """Write the changed options and the pause if `version` is the stored one. Return the new version."""
+        changes = {name: self.cleaned_data[name] for name in {*self.changed_options} - {*self._queue_caps}}
         if self._queue_caps.keys() & self.changed_options:
             changes["queue_caps"] = {
                 field.queue: self.cleaned_data[name] for name, field in self._queue_caps.items()
             }
         if changes:
-            version = policy.configure(
-                tenant, expected_version=version, using=current_alias(), **changes
-            ).version
-        if changes.get("parent") and not self.visible.filter(pk=changes["parent"]).exists():
-            raise PermissionDenied
-        if paused is not None or until:
-            write = partial(policy.pause, until=until) if paused or until else policy.resume
-            version = write(tenant, expected_version=version, using=current_alias()).version
-        if self.cleaned_data["paused"]:
-            record_reason(self.instance.scope_key, self.cleaned_data["reason"])
-        return version
+            tenant = to_tenant(self.instance.scope_key)
+            written = policy.configure(tenant, expected_version=version, using=current_alias(), **changes)
+            version = written.version
+        return self.switch.apply(self.pause, version) if self.switch else version
 
 
 class NewOverrideForm(_PartitionForm):

@@ -11,12 +11,12 @@ from django.contrib.admin.views.main import ORDER_VAR
 from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.utils.formats import localize
-from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import monitoring, policy
 from tenantfair.admin.base.access import Access, unless_denied
-from tenantfair.admin.base.counts import bounded_count, number
+from tenantfair.admin.base.causes import causes
+from tenantfair.admin.base.counts import bounded_count
 from tenantfair.admin.base.databases import DatabaseChangeList, current_alias
 from tenantfair.admin.base.links import Links, quoted_id
 from tenantfair.db import Database
@@ -47,8 +47,8 @@ def inspection_of(partition: Partition) -> Inspection:
     return inspection
 
 
-def _attach_figures(partitions: Iterable[Partition], access: Access) -> None:
-    """Give every tenant its inspection, its load and the links for this user."""
+def attach_figures(partitions: Iterable[Partition], access: Access) -> None:
+    """Give every tenant its inspection, its load, the cause of its wait and the links for this user."""
     attach_inspections(partitions)
     among = Partition.objects.filter(pk__in=[partition.scope_key for partition in partitions])
     loads = {}
@@ -56,8 +56,11 @@ def _attach_figures(partitions: Iterable[Partition], access: Access) -> None:
         loads = {load.scope_key: load for load in monitoring.read(among=among, using=access.using).tenants}
     links = Links(access)
     apart = read_apart([partition.scope_key for partition in partitions], using=access.using)
+    named = causes(wait for load in loads.values() if (wait := load.main_wait))
+    cause = {wait.scope_key: cell for wait, cell in named.items()}
     for partition in partitions:
         key = partition.scope_key
+        vars(partition)["cause"] = cause.get(key)
         vars(partition).update(load=loads.get(key), apart=apart.get(key, NONE_APART), links=links)
 
 
@@ -117,7 +120,7 @@ class PartitionChangeList(DatabaseChangeList):
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
         access = Access(self.model_admin.admin_site, request)
-        _attach_figures(self.result_list, access)
+        attach_figures(self.result_list, access)
         self.default = policy.get_default(using=access.using)
         self.is_cut_short = self.measure is not None and self.result_count >= LIVE_ROWS
 
@@ -172,8 +175,3 @@ class CapFilter(admin.SimpleListFilter):
         if self.value() not in {"override", "default"}:
             raise IncorrectLookupParameters
         return queryset.filter(max_active__isnull=self.value() == "default")
-
-
-def stopping_text(inspection: Inspection) -> str:
-    """Return how many slots the tenant's cancelled tasks keep."""
-    return _("%s cancelled and yet to stop") % number(inspection.stopping)

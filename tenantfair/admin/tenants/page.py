@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from django.contrib import admin
 from django.contrib.admin.utils import unquote
 from django.contrib.admin.views.main import SEARCH_VAR
 from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
-from django.forms import HiddenInput, ModelForm, TextInput
+from django.forms import ModelForm
 from django.http import HttpRequest, HttpResponse
 from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
@@ -22,41 +22,28 @@ from tenantfair.admin.base.counts import DEPTH
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import to_object_id, to_scope_key
-from tenantfair.admin.base.markup import (
-    lazy_label,
-)
+from tenantfair.admin.base.markup import lazy_label
 from tenantfair.admin.base.mixins import batched_path
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.dashboard.page import render_dashboard
 from tenantfair.admin.history import tenant_history
 from tenantfair.admin.tenants import changes
-from tenantfair.admin.tenants.actions import removal_url, removal_view, tenant_url
+from tenantfair.admin.tenants.actions import removal_url, removal_view, sees_parent, tenant_url
 from tenantfair.admin.tenants.columns import TECHNICAL, TenantColumnsMixin
-from tenantfair.admin.tenants.forms import (
-    SINGLE_OPTIONS,
-    NewOverrideForm,
-    OverrideForm,
-    has_hidden_members,
-)
+from tenantfair.admin.tenants.forms import SINGLE_OPTIONS, NewOverrideForm, OverrideForm, has_hidden_members
 from tenantfair.admin.tenants.listing import (
     MEASURES,
     CapFilter,
     LoadFilter,
     PartitionChangeList,
+    attach_figures,
     attach_inspections,
-    inspection_of,
 )
 from tenantfair.admin.tenants.queue_caps import queue_cap_fields
 from tenantfair.admin.tenants.saving import TenantSavingMixin
-from tenantfair.admin.tenants.summary import group_links, sees_group, summary
+from tenantfair.admin.tenants.summary import group_links, summary
 from tenantfair.models import Partition
 from tenantfair.policy.similar import similar_tenants
-
-# The fields that stand beside the button "Pause", with their placeholders.
-_PAUSE_FIELDS: Final = {
-    "reason": gettext_lazy("Reason for a pause"),
-    "pause_for": gettext_lazy("Length of a pause, such as 2h"),
-}
 
 
 class _NamedScope:
@@ -95,7 +82,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     change_list_template = "tenantfair/admin/partition_list.html"
     change_form_template = "tenantfair/admin/partition_form.html"
     sortable_by = tuple(MEASURES)
-    readonly_fields = ("scope", "whole_id", "cap", "scheduling", "oldest_wait", "held_by", *TECHNICAL)
+    readonly_fields = ("scope", "whole_id", "cap", "scheduling", "oldest_wait", "cause", *TECHNICAL)
 
     # Permissions
 
@@ -177,17 +164,20 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         editable: tuple[str, ...] = ()
         if self.has_change_permission(request, obj):
             editable = ("max_active", *queue_cap_fields(request, obj), "expected_version")
+        visible = self.get_queryset(request)
+        has_parents = not visible.query.has_filters() or visible.exclude(pk=obj.scope_key).exists()
+        may_regroup = editable and has_parents and sees_parent(self, request, obj.group_key)
         options = [
-            option.name
-            for option in SINGLE_OPTIONS
-            if editable and (option.kind != "tenant" or sees_group(self, request, obj))
+            each.name for each in SINGLE_OPTIONS if (may_regroup if each.kind == "tenant" else editable)
         ]
-        options += _PAUSE_FIELDS if editable and self._pause_action(request, obj) != "pause" else []
+        # The place in the order of turns tells how many other tenants there are.
+        is_limited = Access(self.admin_site, request).is_limited
+        technical = [name for name in TECHNICAL if not (is_limited and name == "ring_position")]
         identity = ("scope", "whole_id") if obj.scope_key and names.tenant_rows() else ("scope",)
         return [
             (None, {"fields": (*identity, "cap", *editable)}),
-            (_("Scheduling"), {"fields": (*options, "scheduling", "held_by")}),
-            (_("Technical details"), {"fields": TECHNICAL, "classes": ("collapse",)}),
+            (_("Scheduling"), {"fields": (*options, "scheduling", "cause")}),
+            (_("Technical details"), {"fields": technical, "classes": ("collapse",)}),
         ]
 
     def render_change_form(
@@ -195,34 +185,16 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     ) -> HttpResponse:
         if context.get("object_id") is not None:
             access, obj = Access(self.admin_site, request), context["adminform"].form.instance
+            attach_figures([obj], access)
             context |= group_links(self, request, obj)
             context["summary"] = summary(access, obj)
             context["has_hidden_members"] = has_hidden_members(obj, self.get_queryset(request))
-            context["pause_action"] = action = self._pause_action(request, obj)
-            form = context["adminform"].form
-            # After a conflict, a hidden value would undo the other person's pause.
-            if action and not (form.is_bound and "paused" in form.changed_data):
-                form.fields["paused"].widget = HiddenInput()
-            if action == "pause":
-                for field, text in _PAUSE_FIELDS.items():
-                    form.fields[field].widget = TextInput(
-                        {"placeholder": text, "aria-label": text, "size": 28}
-                    )
-                context["pause_fields"] = [form[name] for name in _PAUSE_FIELDS]
             context["removal_url"] = removal_url(self, request, obj.scope_key)
             context["history"] = tenant_history(access, obj.scope_key)
             if (rows := names.tenant_rows()) and (name := names.name_of(obj.scope_key)) and name.url:
                 context["row"] = {"label": rows.page.opts.verbose_name, "url": name.url}
             context["show_save_and_add_another"] = False
         return super().render_change_form(request, context, *args, **kwargs)
-
-    def _pause_action(self, request: HttpRequest, obj: Partition) -> str:
-        """Return "pause" or "resume" for the page's button; empty if it has a checkbox instead."""
-        action = "resume" if inspection_of(obj).paused else "pause"
-        is_offered = f"{action}_scopes" in self.get_actions(request) and self.has_change_permission(
-            request, obj
-        )
-        return action if is_offered else ""
 
     def get_form(
         self, request: HttpRequest, obj: Partition | None = None, change: bool = False, **kwargs: Any
@@ -266,6 +238,14 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         return _NamedScope(self.key_of(unquote(object_id)) or "")
 
     # Actions
+
+    def response_action(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse | None:
+        """Pause the ticked tenants if Enter was pressed in a field of the pause, with no action chosen."""
+        post = request.POST.copy()
+        if not any(post.getlist("action")) and (post.get("pause_for") or post.get("reason")):
+            post["action"], post["index"] = "pause_scopes", "0"
+            request.POST = post  # type: ignore[assignment]  # the property is settable
+        return super().response_action(request, *args, **kwargs)
 
     @admin.action(permissions=["override"], description=gettext_lazy("Set a cap"))
     def set_overrides(self, request: HttpRequest, queryset: QuerySet[Partition]) -> HttpResponse | None:

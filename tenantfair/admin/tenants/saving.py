@@ -19,25 +19,13 @@ from django.utils.translation import ngettext
 from tenantfair import policy
 from tenantfair.admin.base import names
 from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.forms import changes_text
 from tenantfair.admin.base.links import to_object_id
-from tenantfair.admin.base.markup import (
-    id_label,
-    scope_label,
-)
+from tenantfair.admin.base.markup import id_label, scope_label
 from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
-from tenantfair.admin.base.pauses import pause_text
-from tenantfair.admin.tenants.actions import (
-    tenant_url,
-)
-from tenantfair.admin.tenants.forms import (
-    change_text,
-    override_text,
-    to_tenant,
-)
-from tenantfair.admin.tenants.listing import (
-    attach_inspections,
-    inspection_of,
-)
+from tenantfair.admin.tenants.actions import tenant_url
+from tenantfair.admin.tenants.forms import change_text, override_text, to_tenant
+from tenantfair.admin.tenants.listing import attach_inspections, inspection_of
 from tenantfair.core.display import printable, quoted
 from tenantfair.models import Partition
 from tenantfair.policy import Inspection
@@ -67,12 +55,7 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
                 raise PermissionDenied
         obj.max_active, obj.partition_version = cap, version
         attach_inspections([obj])
-        if change and set(form.changed_options) - {"paused", "pause_for"}:
-            self.message_user(request, _("The scheduling options were saved."), messages.SUCCESS)
-        if change and {"paused", "pause_for"} & {*form.changed_options}:
-            found = inspection_of(obj)
-            text = f"{scope_label(obj.scope_key)}: {pause_text(found.paused, found.paused_until)}."
-            self.message_user(request, text, messages.SUCCESS)
+        self._say_saved(request, obj, form if change else None)
         if new_parent is not None:
             text = _("The parent %s starts a new group.") % (names.named(new_parent) or quoted(new_parent))
             self.warn_with_near_matches(request, text, new_parent)
@@ -112,13 +95,15 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         """Return the line for the log: every changed value before and after, and the version."""
         if add:
             return change_text(None, form.instance)
-        options = ", ".join(
+        changes = [
             f"{name.capitalize().replace('_', ' ')}: {form.initial[name]} -> {form.cleaned_data[name]}"
             for name in form.changed_options
-        )
+        ]
+        changes += [f"Paused: {form.pause.is_paused} -> {form.switch.is_paused}"] if form.switch else []
         if "max_active" in form.changed_data:
-            return ", ".join(filter(None, [options, change_text(form.initial["max_active"], form.instance)]))
-        return f"{options} (version {form.instance.partition_version})" if options else "No change."
+            return ", ".join([*changes, change_text(form.initial["max_active"], form.instance)])
+        version = form.instance.partition_version
+        return f"{', '.join(changes)} (version {version})" if changes else "No change."
 
     def log_addition(self, request: HttpRequest, obj: Partition, message: Any) -> LogEntry:
         return self.log_scope(request, obj, message, added=True)
@@ -136,7 +121,6 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
     def response_add(
         self, request: HttpRequest, obj: Partition, post_url_continue: str | None = None
     ) -> HttpResponse:
-        self._say_saved(request, obj)
         self.warn_of_unknown_tenant(request, obj.scope_key)
         if IS_POPUP_VAR in request.POST:
             return self._close_popup(request, obj)
@@ -145,10 +129,9 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         return self._redirect(request, tenant_url(self, obj.scope_key))
 
     def response_change(self, request: HttpRequest, obj: Partition) -> HttpResponse:
-        self._say_saved(request, obj)
         if IS_POPUP_VAR in request.POST:
             return self._close_popup(request, obj, action="change", new_value=obj.scope_key)
-        if request.POST.keys() & {"_continue", "_pause", "_resume"}:
+        if request.POST.keys() & {"_continue", "_enter", "_pause", "_resume"}:
             return HttpResponseRedirect(request.get_full_path())
         if "_addanother" in request.POST:
             return self._redirect(request, self.url("add"))
@@ -169,8 +152,15 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         chosen = json.dumps({"value": obj.scope_key, "obj": printable(str(obj)), **change})
         return TemplateResponse(request, templates, {"popup_response_data": chosen})
 
-    def _say_saved(self, request: HttpRequest, obj: Partition) -> None:
-        text = _("Tenant %(tenant)s: the cap override is %(cap)s.")
-        values = {"tenant": scope_label(obj.scope_key), "cap": override_text(obj.max_active)}
-        self.message_user(request, text % values, messages.SUCCESS)
+    def _say_saved(self, request: HttpRequest, obj: Partition, form: Any) -> None:
+        """Say what `form` has changed. Without one, an override was added."""
+        is_cap = form is None or "max_active" in form.changed_data
+        texts = [_("the cap override is %s") % override_text(obj.max_active)] * is_cap
+        texts += filter(None, [changes_text(form, form.changed_options), form.switch] if form else ())
+        if texts:
+            # The id does not come first, because Django capitalizes a message.
+            values = {"tenant": scope_label(obj.scope_key), "changes": "; ".join(map(str, texts))}
+            self.message_user(request, _("Tenant %(tenant)s: %(changes)s.") % values, messages.SUCCESS)
+        else:
+            self.message_user(request, _("Nothing was changed."), messages.INFO)
         self.warn_of_debt(request, inspection_of(obj))

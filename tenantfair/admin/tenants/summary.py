@@ -8,26 +8,13 @@ from django.http import HttpRequest
 from django.utils.translation import gettext as _
 
 from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.causes import stopping_text
 from tenantfair.admin.base.counts import less, number
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import (
-    STATE_LABELS,
-    Tile,
-    code,
-    duration,
-    lazy_label,
-    link,
-)
+from tenantfair.admin.base.markup import STATE_LABELS, Tile, code, duration, lazy_label, link
 from tenantfair.admin.runs.listing import count_failures
-from tenantfair.admin.tenants.actions import (
-    TenantAdmin,
-    tenant_url,
-)
-from tenantfair.admin.tenants.listing import (
-    backlog_of,
-    inspection_of,
-    stopping_text,
-)
+from tenantfair.admin.tenants.actions import TenantAdmin, sees_parent, tenant_url
+from tenantfair.admin.tenants.listing import backlog_of, inspection_of
 from tenantfair.models import Partition, Run
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.retries import NONE_APART, read_apart, read_retries
@@ -85,11 +72,6 @@ def summary(access: Access, tenant: Partition) -> dict[str, Any]:
     }
 
 
-def sees_group(page: TenantAdmin, request: HttpRequest, tenant: Partition) -> bool:
-    """Return whether the tenant is in no group, or in one whose parent this user may see."""
-    return tenant.group_key is None or page.get_queryset(request).filter(pk=tenant.group_key).exists()
-
-
 def group_links(page: TenantAdmin, request: HttpRequest, tenant: Partition) -> dict[str, Any]:
     """Return links to the tenant's parent or to its first members, as far as this user may see them."""
 
@@ -99,7 +81,7 @@ def group_links(page: TenantAdmin, request: HttpRequest, tenant: Partition) -> d
     if tenant.group_key is None:
         return {}
     if tenant.group_key != tenant.scope_key:
-        return {"group_parent": to(tenant.group_key)} if sees_group(page, request, tenant) else {}
+        return {"group_parent": to(tenant.group_key)} if sees_parent(page, request, tenant.group_key) else {}
     # The index of a group has its members in the order of their turns, so a bounded part is sorted.
     keys = page.get_queryset(request).order_by("member_turn", "pk").values_list("pk", flat=True)
     members = sorted(keys.filter(group_key=tenant.scope_key).exclude(pk=tenant.scope_key)[:_MEMBERS_READ])

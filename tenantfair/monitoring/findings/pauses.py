@@ -25,13 +25,15 @@ def of_policy(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         find = partial(origins.of_tenants, [None])
         yield _paused("domain_paused", "All tenants are paused", 1, find, figures)
     lists: list[tuple[Kind, str, tuple[str, ...]]] = [
-        ("queues_paused", "queues", default.paused_queues),
-        ("tasks_paused", "tasks", default.paused_tasks),
+        ("queues_paused", "queue", default.paused_queues),
+        ("tasks_paused", "task", default.paused_tasks),
     ]
     for kind, what, names in lists:
         if names:
-            listed, find = ", ".join(map(quoted, names)), partial(origins.of_names, f"paused_{what}", names)
-            found = replace(_paused(kind, f"Paused {what}: {listed}", len(names), find, figures), name=listed)
+            listed, find = ", ".join(map(quoted, names)), partial(origins.of_names, what, names)
+            found = replace(
+                _paused(kind, f"Paused {what}s: {listed}", len(names), find, figures), name=listed
+            )
             ends = default.queue_pause_ends if kind == "queues_paused" else {}
             yield _ending(found, max(ends.values())) if len(ends) == len(names) else found
 

@@ -115,8 +115,7 @@ def test_the_policy_and_a_tenant_change_on_the_database_shown(admin_client):
     form = {
         "max_active": 9,
         "scan_budget": 64,
-        "paused": "on",
-        "paused_queues": "",
+        "_pause": "",
         "expected_version": version,
     }
     admin_client.post(url("policy_change", 1) + ON_EAST, form)

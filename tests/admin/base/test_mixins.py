@@ -46,7 +46,7 @@ def test_limited_staff_get_the_reason_without_names_and_counts_of_others(run, se
         assert 'All workers of the queue "default" are busy. Add workers' in text
     policy.put_override("<b>holding", 7)
     for text in texts(client, run):
-        assert "The tenant's group is at its cap. Raise the cap" in text
+        assert "The tenant's group is at its cap. This limit is set for a parent that you cannot see" in text
         assert "holding" not in text
 
 

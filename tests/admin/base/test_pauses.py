@@ -30,7 +30,7 @@ def pause(client, tenant="acme", **typed):
 @pytest.fixture
 def ada():
     policy_in_force()
-    return person("override_cap", "change_policy", "view_run", "view_auditentry", name="ada")
+    return person("override_cap", "change_policy", "view_run", "view_auditentry", "view_queue", name="ada")
 
 
 def test_a_paused_tenant_says_so_once_with_author_and_reason(ada):
@@ -110,14 +110,14 @@ def test_the_form_sets_an_end_and_keeps_it_through_other_edits(ada):
     assert "Pause too" in page_of(save(pause_for="2h")).text
     assert not policy.inspect("acme").paused
     for fields, hours in [({"pause_for": "2h"}, 2), ({"weight": 2}, 2), ({"pause_for": "5h"}, 5)]:
-        assert save(paused="on", **fields).status_code == 302
+        assert save(_enter="", **fields).status_code == 302
         assert hours_left() == hours
 
 
 def test_a_pause_of_all_tenants_has_its_reason_too(ada):
-    fields = {"max_active": 10, "scan_budget": 32, "expected_version": 1, "paused_queues": ""}
+    fields = {"max_active": 10, "scan_budget": 32, "expected_version": 1}
 
-    answered = ada.post(POLICY_URL, {**fields, "paused": "on", "reason": "migration"}, follow=True)
+    answered = ada.post(POLICY_URL, {**fields, "_pause": "", "reason": "migration"}, follow=True)
 
     assert "ago by ada. Reason: migration" in page_of(answered).text
 
@@ -144,10 +144,41 @@ def test_a_tenants_page_has_one_pause_control_and_saving_keeps_the_pause(ada, is
     assert (policy.inspect("acme").weight, policy.inspect("acme").paused) == (3, is_paused)
 
 
-def test_a_form_that_would_undo_a_newer_pause_shows_its_checkbox(ada):
+def test_a_form_that_is_older_than_a_pause_does_not_undo_it(ada):
     run_in("queued")
     fields = page_of(ada.get(partition_url("acme"))).fields
     policy.pause("acme")
 
-    assert 'type="checkbox" name="paused"' in ada.post(partition_url("acme"), fields | {"weight": 3}).text
+    assert "changed in the meantime" in ada.post(partition_url("acme"), fields | {"weight": 3}).text
     assert policy.inspect("acme").paused
+
+
+def test_enter_in_the_lists_length_pauses_the_ticked_tenants(ada):
+    run_in("queued")
+
+    act_on_tenants(ada, "", "acme", index=0, pause_for="2h")
+
+    assert hours_left() == 2
+
+
+@pytest.mark.parametrize("is_fresh", [False, True])
+@pytest.mark.parametrize(
+    "url", [f"/admin/tenantfair/{page}/" for page in ("partition/acme/change", "partition", "queue")]
+)
+def test_a_pause_without_an_end_outlasts_a_timed_one_and_each_reason_has_its_author(
+    ada, admin_client, url, is_fresh
+):
+    run_in("queued")
+    action = (
+        {"action": "pause_scopes", "_selected_action": "acme"} if url == partitions_url() else {"_pause": ""}
+    )
+    old = page_of(ada.get(url)).fields
+    admin_client.post(url, old | action | {"pause_for": "1h", "reason": "import"})
+    timed = page_of(ada.get(url))
+    assert "The pause ends at" in timed.text or "paused until" in timed.text
+
+    ada.post(url, (timed.fields if is_fresh else old) | action | {"reason": "legal hold"})
+
+    assert (policy.inspect("acme").paused_until, policy.get_default().queue_pause_ends) == (None, {})
+    text = page_of(admin_client.get(partition_url("acme") if "action" in action else url)).text
+    assert "by admin. Reason: import; Reason from ada: legal hold" in text

@@ -12,7 +12,7 @@ from tenantfair.admin.base import counts
 from tenantfair.admin.base.databases import admin_url
 from tenantfair.admin.base.links import runs_query
 from tenantfair.admin.base.mixins import MAX_CHOSEN
-from tenantfair.admin.runs import actions, listing
+from tenantfair.admin.runs import listing, matching
 from tenantfair.models import AuditEntry, Run
 from tenantfair.runs import get
 from tests.support.admin_pages import messages_of, page_of, person, runs_url
@@ -109,7 +109,7 @@ def test_runs_enqueued_or_failed_after_the_question_are_left_alone(operator):
 
 
 def test_a_large_action_continues_with_the_same_runs(operator, monkeypatch):
-    monkeypatch.setattr(actions, "RUNS_PER_REQUEST", 2)
+    monkeypatch.setattr(matching, "RUNS_PER_REQUEST", 2)
     runs = [run_in("queued") for _ in range(3)]
     address = url("cancel", tenant="acme")
 

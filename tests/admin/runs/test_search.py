@@ -9,7 +9,7 @@ import pytest
 from tenantfair import runs
 from tenantfair.admin.runs import listing
 from tenantfair.models import AuditEntry, Run
-from tests.support.admin_pages import page_of, person, run_url, runs_url
+from tests.support.admin_pages import is_missing, page_of, person, run_url, runs_url
 from tests.support.factories import STATES, policy_in_force, run_in
 from tests.support.tasks import echo
 
@@ -106,14 +106,14 @@ def test_limited_staff_find_nothing_of_other_tenants(trusted):
     hidden = run_in("queued", **WANTED)
 
     assert found(trusted, q="4711") == found(trusted, q=hidden.run_id) == []
-    assert trusted.get(run_url(hidden.run_id)).status_code == 404
+    assert is_missing(trusted.get(run_url(hidden.run_id)))
 
 
 def test_a_run_id_in_the_address_leads_to_the_run(reader):
     run = run_in("queued")
 
     assert reader.get(runs_url(f"{run.run_id}/"), follow=True).context["original"] == run
-    assert reader.get(run_url(ORDER)).status_code == 404
+    assert reader.get(run_url(ORDER)).url == runs_url()
     assert person(name="nobody").get(run_url(run.run_id)).status_code == 403
 
 

@@ -10,7 +10,7 @@ from tenantfair.admin.base.links import to_object_id
 from tenantfair.admin.tenants import actions
 from tenantfair.models import AuditEntry, Partition, Run
 from tests.support.admin_pages import messages_of, page_of, partition_url, person
-from tests.support.factories import policy_in_force, run_in
+from tests.support.factories import lease_of, policy_in_force, run_in
 
 # Tenants' rows and counts are written at commit.
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -48,13 +48,19 @@ def test_it_counts_first_and_then_removes_only_that_tenant(operator, tenant):
     assert AuditEntry.objects.get(action="remove_tenant").actor == "operator"
 
 
+def stop(run):
+    """Cancel a running run, and report that its task has stopped."""
+    runs.cancel(run.run_id)
+    runs.finish([runs.Completed(lease_of(run), None)])
+
+
 def test_it_continues_after_running_work_and_after_its_limit(operator, monkeypatch):
     monkeypatch.setattr(actions, "RUNS_PER_REQUEST", 1)
     running, _ = run_in("claimed", claimed_at=Now()), run_in("queued")
 
     assert messages_of(operator.post(ACME))[0].startswith("1 run is still running.")
     assert runs.get(running.run_id).state == "claimed"
-    runs.cancel(running.run_id)
+    stop(running)
     assert "Runs to delete 1" in page_of(operator.post(ACME)).text
     operator.post(ACME)
 
@@ -86,7 +92,6 @@ def test_it_needs_its_own_permission_and_that_to_view(operator):
         lambda: policy.pause("acme"),
         lambda: policy.put_override("acme", 2),
         lambda: policy.configure("acme", rate="1/m"),
-        lambda: policy.configure("acme", parent="holding"),
     ],
 )
 def test_limited_staff_shed_no_limit_that_they_may_not_change(operator, limit):
@@ -98,10 +103,19 @@ def test_limited_staff_shed_no_limit_that_they_may_not_change(operator, limit):
 
 
 @pytest.mark.urls("tests.admin.limited_urls")
+def test_limited_staff_cannot_leave_a_hidden_parent_by_a_removal(operator):
+    policy.configure("acme", parent="holding")
+
+    for client in (operator, person("override_cap", "remove_tenant")):
+        assert ACME not in page_of(client.get(partition_url("acme"))).links
+        assert (client.post(ACME).status_code, "acme" in tenants()) == (403, True)
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_continue_the_removal_of_a_tenant_without_limits(operator):
     run = run_in("claimed", claimed_at=Now())
     assert (operator.post(ACME).status_code, Partition.objects.get().paused) == (200, True)
-    runs.cancel(run.run_id)
+    stop(run)
     operator.post(ACME)
     assert not tenants()
 

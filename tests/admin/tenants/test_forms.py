@@ -1,5 +1,7 @@
 """The admin edits the scheduling options by compare-and-set, and says wherever something is paused."""
 
+import re
+
 import pytest
 from django.contrib.admin.models import LogEntry
 from django.core.exceptions import ValidationError
@@ -23,6 +25,8 @@ from tests.support.admin_pages import (
     run_url,
     runs_url,
 )
+from tests.support.factories import claim, worker_status
+from tests.support.monitoring.figures import add_runs, ago
 
 pytestmark = pytest.mark.django_db
 
@@ -58,7 +62,7 @@ def stored():
 
 
 def test_one_form_sets_and_resets_the_cap_and_every_option(staff):
-    values = form(max_active=3, weight=5, rate="100 / min", burst="1,000", parent="org", paused="on")
+    values = form(max_active=3, weight=5, rate="100 / min", burst="1,000", parent="org", _pause="")
     assert staff.post(ACME, values).status_code == 302
     one = policy.inspect("acme")
     assert (one.cap, one.weight, one.rate, one.burst, one.parent, one.paused) == (
@@ -71,7 +75,7 @@ def test_one_form_sets_and_resets_the_cap_and_every_option(staff):
     )
     assert "Weight: 2 -> 5, Rate: None -> 100/m" in LogEntry.objects.get().change_message
     assert page_of(staff.get(ACME)).fields["parent"] == ["org"]
-    staff.post(ACME, form(weight="", expected_version=one.override_version))
+    staff.post(ACME, form(weight="", _resume="", expected_version=one.override_version))
     assert policy.list_scopes(10) == []
 
 
@@ -119,6 +123,7 @@ def test_a_request_with_only_the_cap_leaves_options_and_pauses_alone(staff):
     [
         ({"weight": 0}, "greater than or equal to 1"),
         ({"burst": 100_001}, "less than or equal to 100000"),
+        ({"burst": 5}, "A burst needs a rate"),
         ({"rate": "fast"}, "Enter a whole number per s, m, h or d"),
         ({"parent": "acme"}, "cannot be its own parent"),
         ({"parent": "member"}, "That tenant has a parent"),
@@ -162,7 +167,7 @@ def test_the_actions_pause_and_resume_and_need_the_permission(staff):
 
     viewer = person("view_partition", name="viewer")
     act(viewer, "pause_scopes")
-    assert viewer.post(ACME, form(paused="on")).status_code == 403
+    assert viewer.post(ACME, form(_pause="")).status_code == 403
     assert "weight 2" in page_of(viewer.get(ACME)).text
     assert not policy.inspect("acme").paused
     assert messages_of(act(staff, "pause_scopes")) == ["1 tenant was paused."]
@@ -171,17 +176,25 @@ def test_the_actions_pause_and_resume_and_need_the_permission(staff):
     assert (policy.inspect("acme").paused, LogEntry.objects.count()) == (False, 2)
 
 
-def test_the_policy_page_pauses_the_domain_and_queues(staff):
-    pauses = POLICY | {"paused": "on", "paused_queues": "default\r\n mial \r\n", "expected_version": 1}
-    assert person("view_policy", name="viewer").post(POLICY_URL, pauses).status_code == 403
-    assert 'the queue "mial"' in messages_of(staff.post(POLICY_URL, pauses, follow=True))[0]
+def test_the_policy_page_pauses_and_resumes_all_tenants(staff):
+    shown = POLICY | {"expected_version": 1}
+    assert person("view_policy", name="viewer").post(POLICY_URL, shown | {"_pause": ""}).status_code == 403
+    staff.post(POLICY_URL, shown | {"_pause": ""})
+    assert "it is now paused" in page_of(staff.post(POLICY_URL, shown | {"_resume": ""})).text
     found = policy.get_default()
-    assert (found.paused, found.paused_queues) == (True, ("default", "mial"))
-    resumed = POLICY | {"paused_queues": "default", "expected_version": 1}
-    assert "Pause all tenants: yes" in page_of(staff.post(POLICY_URL, resumed)).text
-    staff.post(POLICY_URL, resumed | {"expected_version": found.version})
-    found = policy.get_default()
-    assert (found.paused, found.paused_queues) == (False, ("default",))
+    assert found.paused
+    staff.post(POLICY_URL, POLICY | {"_resume": "", "expected_version": found.version})
+    assert not policy.get_default().paused
+
+
+def test_a_message_says_only_what_was_changed(staff):
+    def said(**values):
+        version = policy.inspect("acme").override_version
+        return messages_of(staff.post(ACME, form(expected_version=version, **values), follow=True))
+
+    assert said() == ["Nothing was changed."]
+    assert said(_pause="") == ["Tenant acme: paused."]
+    assert said(weight=3, max_active=4) == ["Tenant acme: the cap override is 4; Weight: 2 → 3."]
 
 
 @pytest.mark.slow
@@ -208,7 +221,7 @@ def test_a_legacy_domain_refuses_options_in_the_form(staff, settings):
     Policy.objects.update(admission_mode="legacy")
     for url, values in (
         (ACME, form(weight=3)),
-        (POLICY_URL, POLICY | {"paused": "on", "expected_version": 1}),
+        (POLICY_URL, POLICY | {"_pause": "", "expected_version": 1}),
         (partitions_url(), {"action": "pause_scopes", "_selected_action": ["acme"]}),
     ):
         assert "has no weights, rates" in page_of(staff.post(url, values, follow=True)).text
@@ -218,8 +231,10 @@ def test_a_legacy_domain_refuses_options_in_the_form(staff, settings):
 def test_limited_staff_neither_see_nor_change_groups_of_other_tenants(staff):
     policy.configure("hidden", weight=2)
     before = stored()
+    assert "parent" not in page_of(staff.get(ACME)).fields
     for parent in ("hidden", "new"):
-        assert staff.post(ACME, form(parent=parent)).status_code == 403
+        errors = staff.post(ACME, form(parent=parent)).context["adminform"].form.errors
+        assert errors == {"parent": ["The parent must be a tenant that you can see."]}
     assert stored() == before
     policy.configure("acme", parent="secret")
     assert b"secret" not in staff.get(ACME).content + staff.get(partitions_url()).content
@@ -229,6 +244,22 @@ def test_limited_staff_neither_see_nor_change_groups_of_other_tenants(staff):
     policy.configure("acme", parent=None)
     policy.configure("secret", parent="acme")
     assert b"secret" not in staff.get(ACME).content
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+def test_limited_staff_read_no_figure_of_a_hidden_parent(staff):
+    policy.configure("acme", parent="secret")
+    policy.configure("secret", rate="1/h")
+    add_runs("acme", 2, wake_at=ago(5))
+    worker_status()
+    assert len(claim(2).leases) == 1
+
+    shown = staff.get(ACME)
+
+    assert "group rate limited" in shown.text
+    assert not re.search("next start|<time|order of turns", shown.text)
+    policy.pause("secret", until="1h")
+    assert "pause ends" not in staff.get(ACME).text
 
 
 @pytest.mark.parametrize(

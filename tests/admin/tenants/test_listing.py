@@ -76,7 +76,7 @@ def test_a_tenant_at_its_cap_with_fewer_running_runs_says_why(staff: Client) -> 
     policy.put_override("group", 1)
 
     assert "at its cap its next run is starting" in page_of(staff.get(partitions_url("?q=busy"))).text
-    assert "at its cap of its group or a queue" in page_of(staff.get(partitions_url("?q=deep"))).text
+    assert "group at its cap" in page_of(staff.get(partitions_url("?q=deep"))).text
 
 
 def test_each_tile_of_a_tenant_leads_to_the_runs_it_counts(staff: Client) -> None:

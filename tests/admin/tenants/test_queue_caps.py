@@ -64,7 +64,7 @@ def test_a_lower_cap_warns_of_the_runs_above_it_and_is_in_the_history(admin_clie
     save(admin_client, queue_cap_exports="2")
     response = admin_client.get(ACME)
     assert "3 runs hold a slot in the queue exports" in messages_of(response)[-1]
-    assert 'queue caps: {"exports": 3} → {"exports": 2}' in page_of(response).text
+    assert "queue caps: exports 3 → exports 2" in page_of(response).text
 
 
 def test_an_outdated_page_does_not_undo_a_change_of_plan(admin_client):

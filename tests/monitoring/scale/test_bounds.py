@@ -89,7 +89,7 @@ def command(*arguments: str) -> str:
 
 
 @without_autovacuum()
-def test_the_dashboard_sorts_no_burst_of_failures_that_the_statistics_lack() -> None:
+def test_no_page_sorts_a_burst_of_failures_that_the_statistics_lack(monkeypatch) -> None:
     policy_in_force()
     for state in STATES:
         run_in(state)
@@ -100,6 +100,8 @@ def test_the_dashboard_sorts_no_burst_of_failures_that_the_statistics_lack() -> 
     client = person(*EVERYTHING)
 
     assert rows_read(lambda: page_of(client.get(OVERVIEW_URL))) < BACKLOG // 2
+    monkeypatch.setattr("tenantfair.admin.runs.listing.WINDOW", 50)
+    assert rows_read(lambda: page_of(client.get(runs_url("?q=absent")))) < BACKLOG // 2
 
 
 @without_autovacuum()

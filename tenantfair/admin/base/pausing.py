@@ -1,0 +1,105 @@
+"""The one control that pauses and resumes a tenant, a queue, a task or all tenants.
+
+`pause_control.html` shows it. Which of two pauses lasts longer is decided by `tenantfair.policy`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any, Final
+
+from django import forms
+from django.core.exceptions import ValidationError
+from django.utils.timezone import now
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+
+from tenantfair import audit, policy
+from tenantfair.admin.base.access import record
+from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.forms import PauseLengthField
+from tenantfair.admin.base.pauses import Pause, pause_text
+from tenantfair.admin.base.theme import text_input
+from tenantfair.admin.base.versions import require_unchanged
+from tenantfair.core.display import printable
+from tenantfair.monitoring import origins
+
+_DOUBLE_CLICK: Final = timedelta(seconds=5)
+_FUNCTIONS: Final[dict[str, Any]] = {
+    "tenant": (policy.resume, policy.pause),
+    "queue": (policy.resume_queue, policy.pause_queue),
+    "task": (policy.resume_task, policy.pause_task),
+    "domain": (policy.resume_domain, policy.pause_domain),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Switch:
+    """A press of "Pause" or "Resume"."""
+
+    is_paused: bool
+    length: timedelta | None = None
+    reason: str = ""
+
+    def is_needed(self, pause: Pause, shown: int | None) -> bool:
+        """Return False if it would change nothing. Raises `ValidationError` if it must not be applied."""
+        end = now() + self.length if self.length else None
+        if not (self.is_paused and pause.is_paused):
+            # A move's target may hold the pause of its source, so it is always written.
+            if self.is_paused == pause.is_paused and not pause.is_held:
+                return False
+            require_unchanged(shown, pause.version, stored=pause.text, wanted=str(self))
+            return True
+        # A pause on top of another takes nothing from it, however old its page is.
+        if abs(end - pause.until) < _DOUBLE_CLICK if end and pause.until else end == pause.until:
+            given = pause.origin.reasons if pause.origin else ()
+            return pause.is_held or bool(self.reason and (audit.current_actor(), self.reason) not in given)
+        if end and not (pause.until and pause.until < end):
+            raise ValidationError(_("The pause in force is longer. To shorten it, resume first."), "longer")
+        return True
+
+    def apply(self, pause: Pause, version: int | None = None) -> int:
+        """Call `tenantfair.policy`, which compares `version` if it is given, and return the new version."""
+        name = [] if pause.kind == "domain" else [pause.name]
+        until = {"until": self.length} if self.length else {}
+        write = _FUNCTIONS[pause.kind][self.is_paused]
+        written = write(*name, expected_version=version, using=current_alias(), **until)
+        if self.reason:
+            subject = {pause.kind: pause.name} if pause.kind in {"queue", "task"} else {}
+            scope_key = (pause.name or "") if pause.kind == "tenant" else None
+            record(origins.REASON, scope_key, after={**subject, "reason": self.reason})
+        return int(written.version)
+
+    def __str__(self) -> str:
+        return pause_text(self.is_paused, now() + self.length if self.length else None)
+
+
+class PauseForm(forms.Form):
+    """The fields of the control, alone or in a page's form. `switch` is None unless a button was pressed."""
+
+    pause_for = PauseLengthField()
+    reason = forms.CharField(
+        label=gettext_lazy("Reason for a pause"), required=False, max_length=200, widget=text_input()
+    )
+    switch: Switch | None = None
+
+    def clean(self) -> dict[str, Any]:
+        cleaned: dict[str, Any] = super().clean() or self.cleaned_data
+        typed = [name for name in ("pause_for", "reason") if cleaned.get(name)]
+        if "_pause" in self.data or ("_enter" in self.data and typed):
+            self.switch = Switch(True, cleaned.get("pause_for"), printable(cleaned.get("reason", "")))
+        elif "_resume" in self.data:
+            self.switch = Switch(is_paused=False)
+        elif typed:
+            self.add_error(typed[0], _("Pause too, or leave this empty."))
+        return cleaned
+
+    def compare(self, pause: Pause, *, stored: str = "", wanted: str = "") -> None:
+        """Raise `ValidationError` if the switch, or the page's other values in words, undo a newer change."""
+        shown = self.cleaned_data["expected_version"]
+        require_unchanged(shown, pause.version, stored=stored, wanted=wanted)
+        if self.switch and not self.switch.is_needed(pause, shown):
+            self.switch = None
+        self.pause = pause
+        self.cleaned_data["expected_version"] = pause.version

@@ -152,7 +152,7 @@ def test_no_command_speaks_of_tenants():
 
 def test_the_policy_page_pauses_everything_and_keeps_the_cap(admin_client):
     before = policy.synchronize().policy
-    form = {"paused": "on", "paused_queues": "", "expected_version": before.version}
+    form = {"_pause": "", "expected_version": before.version}
 
     assert admin_client.post(POLICY_URL, form).status_code == 302
 

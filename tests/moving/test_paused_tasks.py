@@ -42,7 +42,7 @@ def test_the_admin_shows_pauses_and_runs_on_the_database_that_its_address_names(
 
     client.post("/admin/tenantfair/periodictask/run-entry/?name=a&database=default")
     on_east = f"/admin/tenantfair/task/?database={east}"
-    client.post(on_east, {"action": "pause", "name": REPORT} | versions_at(client, on_east))
+    client.post(on_east, {"_pause": "", "name": REPORT} | versions_at(client, on_east))
 
     for alias, due, held in [("default", 2, 0), (east, 0, 1)]:
         ((row, cells),) = client.get(f"/admin/tenantfair/task/?database={alias}").context["rows"]

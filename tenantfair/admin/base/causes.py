@@ -15,7 +15,7 @@ from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.markup import badge, with_detail
 from tenantfair.admin.base.tenancy import has_tenants
-from tenantfair.core.reasons import WORDING, Limit
+from tenantfair.core.reasons import WORDING, Cause, Limit, Reason
 from tenantfair.monitoring import Wait, pacing
 from tenantfair.monitoring.queue_waits import targets
 
@@ -33,6 +33,11 @@ _LABELS: Final = {
 }
 
 
+def cause_label(cause: Reason | Cause, owner: str | None = None) -> str:
+    """Return the name of a cause, given whose limit it is. It is empty for work that is not due."""
+    return str(_LABELS.get((cause, owner or ""), WORDING[cause].label))
+
+
 def causes(waits: Iterable[Wait], *, of_queues: bool = False) -> dict[Wait, SafeString]:
     """Return the badge of each wait. In a queue's row, one tenant's limit must not read as the queue's."""
     owners, cells = dict.fromkeys(waits, ""), {}
@@ -42,7 +47,7 @@ def causes(waits: Iterable[Wait], *, of_queues: bool = False) -> dict[Wait, Safe
     capped = [wait.scope_key for wait in limited if wait.cause == "at_cap" and not of_queues]
     inspections = policy.inspect_many(capped, count_limit=1, using=current_alias())
     for wait, owner in owners.items():
-        label = _LABELS.get((wait.cause, owner), WORDING[wait.cause].label)
+        label = cause_label(wait.cause, owner)
         is_of_one = owner in {"tenant", "parent"} or (wait.cause, owner) == ("at_cap", "queue")
         if of_queues and is_of_one and has_tenants():
             label = _("one tenant: %s") % label

@@ -80,8 +80,8 @@ def activity(figures: Figures, links: Links, period: Period) -> dict[str, Any]:
     """Return the three charts of a period, and the same numbers as table rows, the newest first."""
     points = corrected_series(period, using=figures.using)
     width = timedelta(seconds=BUCKETS[period][0])
-    is_readable = "tenantfair_auditentry" in figures.readable
-    cancels = cancels_since(points[0].start - width, using=figures.using) if is_readable else []
+    reads_history = figures.trend.counts and "tenantfair_auditentry" in figures.readable
+    cancels = cancels_since(points[0].start - width, using=figures.using) if reads_history else []
     arrivals = [figures.trend.arrivals(each.start, width.seconds, each.starts, cancels) for each in points]
     rows = [
         (

@@ -13,6 +13,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.base import names
+from tenantfair.admin.base.causes import cause_label
 from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.links import shown_tenant, to_object_id
 from tenantfair.admin.base.markup import (
@@ -29,7 +30,6 @@ from tenantfair.admin.base.pauses import pause_text
 from tenantfair.admin.base.versions import row_version
 from tenantfair.admin.tenants.listing import backlog_of, inspection_of, load_of, queued_text
 from tenantfair.core.display import printable
-from tenantfair.core.reasons import WORDING
 from tenantfair.models import Partition
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.retries import NONE_APART
@@ -115,10 +115,10 @@ class TenantColumnsMixin:
         if cause:
             return cause
         if vars(obj).get("apart", NONE_APART).held_by_paused_tasks:
-            return badge("paused", _("task paused"))
+            return badge("paused", cause_label("paused", "task"))
         # The database role may not read the load.
         held_by = None if load_of(obj) else inspection_of(obj).held_by
-        return badge(held_by, WORDING[held_by].label) if held_by else "-"
+        return badge(held_by, cause_label(held_by)) if held_by else "-"
 
     @admin.display(description=gettext_lazy("due, without a slot"))
     def queued(self, obj: Partition) -> str:

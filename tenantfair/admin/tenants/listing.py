@@ -47,7 +47,7 @@ def inspection_of(partition: Partition) -> Inspection:
     return inspection
 
 
-def attach_figures(partitions: Iterable[Partition], access: Access) -> None:
+def _attach_figures(partitions: Iterable[Partition], access: Access) -> None:
     """Give every tenant its inspection, its load, the cause of its wait and the links for this user."""
     attach_inspections(partitions)
     among = Partition.objects.filter(pk__in=[partition.scope_key for partition in partitions])
@@ -120,7 +120,7 @@ class PartitionChangeList(DatabaseChangeList):
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
         access = Access(self.model_admin.admin_site, request)
-        attach_figures(self.result_list, access)
+        _attach_figures(self.result_list, access)
         self.default = policy.get_default(using=access.using)
         self.is_cut_short = self.measure is not None and self.result_count >= LIVE_ROWS
 

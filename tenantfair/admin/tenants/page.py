@@ -18,11 +18,12 @@ from django.utils.translation import gettext_lazy
 
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
+from tenantfair.admin.base.causes import cause_label
 from tenantfair.admin.base.counts import DEPTH
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import to_object_id, to_scope_key
-from tenantfair.admin.base.markup import lazy_label
+from tenantfair.admin.base.markup import badge, lazy_label
 from tenantfair.admin.base.mixins import batched_path
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.dashboard.page import render_dashboard
@@ -36,7 +37,6 @@ from tenantfair.admin.tenants.listing import (
     CapFilter,
     LoadFilter,
     PartitionChangeList,
-    attach_figures,
     attach_inspections,
 )
 from tenantfair.admin.tenants.queue_caps import queue_cap_fields
@@ -185,7 +185,6 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     ) -> HttpResponse:
         if context.get("object_id") is not None:
             access, obj = Access(self.admin_site, request), context["adminform"].form.instance
-            attach_figures([obj], access)
             context |= group_links(self, request, obj)
             context["summary"] = summary(access, obj)
             context["has_hidden_members"] = has_hidden_members(obj, self.get_queryset(request))
@@ -194,7 +193,11 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             if (rows := names.tenant_rows()) and (name := names.name_of(obj.scope_key)) and name.url:
                 context["row"] = {"label": rows.page.opts.verbose_name, "url": name.url}
             context["show_save_and_add_another"] = False
-        return super().render_change_form(request, context, *args, **kwargs)
+        response = super().render_change_form(request, context, *args, **kwargs)
+        # The fields are rendered later, so the cause can still be taken from the page's explanation.
+        if (why := context.get("explanation")) and (label := cause_label(why.reason, why.limited_by)):
+            vars(obj)["cause"] = badge(why.reason, label)
+        return response
 
     def get_form(
         self, request: HttpRequest, obj: Partition | None = None, change: bool = False, **kwargs: Any

@@ -1,7 +1,4 @@
-"""The one control that pauses and resumes a tenant, a queue, a task or all tenants.
-
-`pause_control.html` shows it. Which of two pauses lasts longer is decided by `tenantfair.policy`.
-"""
+"""The one control that pauses and resumes a tenant, a queue, a task or all tenants."""
 
 from __future__ import annotations
 

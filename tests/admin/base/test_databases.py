@@ -144,8 +144,12 @@ def test_the_policy_and_a_tenant_change_on_the_database_shown(admin_client):
     assert not Partition.objects.filter(pk="emca").exists()
 
 
-def test_a_new_row_is_saved_on_its_tenants_database(admin_client):
-    saved = admin_client.post(url("partition_add") + "?database=default", {"tenant": "edge", "max_active": 2})
+def test_a_new_row_is_saved_on_its_tenants_database(admin_client, django_db_blocker):
+    # A new tenant's row is made on a second connection, which Django's test case refuses for this alias.
+    with django_db_blocker.unblock():
+        saved = admin_client.post(
+            url("partition_add") + "?database=default", {"tenant": "edge", "max_active": 2}
+        )
     assert database_shown(admin_client.get(saved.url)) == EAST
     assert Partition.objects.using(EAST).get(pk="edge").max_active == 2
     PLACED["lost"] = "west"

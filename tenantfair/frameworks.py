@@ -36,7 +36,7 @@ _MOST_PROCESSES: Final = 20
 class Framework:
     """What tenantfair asks of another framework. Only `find_task()` has no default."""
 
-    # Whether a drain waits for its running tasks, in a project that has set no drain timeout.
+    # Whether a drain waits even for its tasks that can start again, unless a drain timeout is set.
     finishes_tasks: bool = False
     # Whether tasks run in processes, in a project that has chosen no pool.
     prefers_processes: bool = False
@@ -109,6 +109,10 @@ class Framework:
     def find_abandoned_task(self, name: str) -> AnyTask:
         """Do the same for a run that workers have put off for an hour or more. The `Task` may fail it."""
         return self.find_task(name)
+
+    def can_start_again(self, name: str, state: Any) -> bool:
+        """Return whether the run with this stored state starts again if a worker cuts its task off."""
+        return True
 
     def wants_isolation(self, args: Any, state: Any) -> bool:
         """Return whether the run with these stored values needs a process of its own."""

@@ -20,7 +20,7 @@ from tenantfair.execution.sessions import pools
 from tenantfair.metrics.exposition import WorkerCollector
 from tenantfair.runs import Outcome
 from tenantfair.runs.notifying.log_facts import run_facts
-from tenantfair.worker.config import WorkerOptions, worker_log
+from tenantfair.worker.config import WorkerConfig, WorkerOptions, worker_log
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.runtime import Runtime
@@ -97,6 +97,8 @@ class Worker:
         self._log = worker_log(self.config.worker_id)
         self._is_too_large = False
         self._is_draining = False
+        # The tasks that the drain has interrupted, each with its database's options until that is logged.
+        self._interrupted: dict[HeldLease, WorkerConfig | None] = {}
         self._requests = StopRequests()
         self._databases = Databases(self.config, self._requests)
         self._executor = Executor(self.config)
@@ -147,7 +149,7 @@ class Worker:
         self._requests.pass_on(count)
 
     def retire(self) -> None:
-        """End soon: running tasks get `STOP_GRACE`, and then their runs are given back."""
+        """End soon: running tasks get `STOP_GRACE`, and then the runs that can start again are given back."""
         if self._runtimes:
             self._databases.retire()
         else:
@@ -195,6 +197,11 @@ class Worker:
     def is_retiring(self) -> bool:
         """Whether the process has to end, because a task has damaged it or its supervisor is gone."""
         return self._databases.is_damaged or self._databases.retiring_since is not None
+
+    @property
+    def must_finish(self) -> bool:
+        """Whether a task runs that cannot start again, so that nothing may hurry the process's end."""
+        return any(runtime.timeouts.to_finish() for runtime in self._runtimes)
 
     def _returning_memory(self) -> AbstractContextManager[None]:
         # In another thread, the worker is the guest of a process with other work, such as a web server.
@@ -313,14 +320,22 @@ class Worker:
                 return self._abandon(EXIT_FORCED)
             if self.is_retiring:
                 self._ask_tasks_to_yield()
-            if deadline is not None and self._has_task_to_finish():
-                # Moved rather than lifted, so that a worker that freezes is still ended.
-                deadline = self.drain_deadline = time.monotonic() + self.config.drain_timeout
-                self.on_drain(self.config.drain_timeout)
-            if self._must_cut_off(deadline):
+            self._log_interrupted(only_ended=True)
+            if awaited := self._awaited(is_timed=deadline is not None):
+                if self._is_late(deadline):
+                    self._interrupt_all_but(awaited)
+                if deadline is not None:
+                    # Moved rather than lifted, so that a worker that freezes is still ended.
+                    seconds = max(self.config.drain_timeout, _LONGEST_CLOSING)
+                    self.drain_deadline = time.monotonic() + seconds
+                    self.on_drain(max(seconds, self.config.settings.freeze_timeout))
+            elif self._must_cut_off(deadline):
                 return self._cut_off()
-            if self._is_held_up() if deadline is None else time.monotonic() > deadline:
+            elif time.monotonic() > self.drain_deadline if self.drain_deadline else self._is_held_up():
                 return self._abandon(EXIT_UNDRAINED)
+        if self._interrupted:
+            return self._cut_off()
+        deadline = self.drain_deadline
         self._send_signals(deadline or time.monotonic() + self.config.drain_timeout)
         left = math.inf if deadline is None else deadline - time.monotonic()
         has_ended = self._close(min(max(left, _SHORTEST_CLOSING), _LONGEST_CLOSING))
@@ -337,13 +352,22 @@ class Worker:
             self._supervise()
             time.sleep(_DRAIN_STEP_SECONDS)
 
-    def _has_task_to_finish(self) -> bool:
-        """Return whether a task runs that the default drain timeout must not interrupt."""
-        if self._has_drain_timeout or self._databases.fatal is not None:
-            return False
-        running = (held for runtime in self._runtimes for held in runtime.context.leases.unconcluded())
-        owners = (frameworks.owner(held.lease.task_path) for held in running)
-        return any(owner is not None and owner.finishes_tasks for owner in owners)
+    def _awaited(self, *, is_timed: bool) -> set[HeldLease]:
+        """Return the running tasks for which the drain waits however long they take."""
+        is_patient = is_timed and not self._has_drain_timeout and self._databases.fatal is None
+        return {held for each in self._runtimes for held in each.timeouts.to_finish(is_patient=is_patient)}
+
+    def _interrupt_all_but(self, awaited: set[HeldLease]) -> None:
+        for runtime in self._runtimes:
+            for held in runtime.context.leases.unconcluded():
+                if held not in awaited:
+                    self._note_interrupted(held, runtime.config)
+                    runtime.timeouts.interrupt(held)
+
+    def _note_interrupted(self, held: HeldLease, config: WorkerConfig) -> None:
+        if held not in self._interrupted:
+            self._interrupted[held] = config
+            held.locate()
 
     def _ask_tasks_to_yield(self) -> None:
         """Tell the running tasks that the worker drains, and give back those that have not begun."""
@@ -370,11 +394,15 @@ class Worker:
             and not self._wait_until_drained(0)
         )
 
-    def _must_cut_off(self, deadline: float | None) -> bool:
-        """Return whether tasks still run, and are late, all stuck, or keep a stuck one waiting."""
+    def _is_late(self, deadline: float | None) -> bool:
+        """Return whether the drain timeout has passed, or else the grace of a worker that has to end."""
         if deadline is None and (retiring_since := self._databases.retiring_since) is not None:
             deadline = retiring_since + self.config.settings.stop_grace
-        is_late = deadline is not None and time.monotonic() > deadline
+        return deadline is not None and time.monotonic() > deadline
+
+    def _must_cut_off(self, deadline: float | None) -> bool:
+        """Return whether tasks still run, and are late, all stuck, or keep a stuck one waiting."""
+        is_late = self._is_late(deadline)
         if not any(runtime.context.leases.unconcluded() for runtime in self._runtimes):
             return is_late and self.drain_deadline is None
         if any(runtime.timeouts.has_waited_too_long for runtime in self._runtimes):
@@ -387,17 +415,13 @@ class Worker:
         """Give outcomes to the tasks that still run, so that their runs lose nothing with the process."""
         if self.drain_deadline is not None:
             self.on_drain(_CUT_OFF_SECONDS)
-        running = [
-            (each.config, held) for each in self._runtimes for held in each.context.leases.unconcluded()
-        ]
-        for _, held in running:
-            held.locate()
+        for runtime in self._runtimes:
+            for held in runtime.context.leases.unconcluded():
+                self._note_interrupted(held, runtime.config)
         for runtime in self._runtimes:
             runtime.timeouts.cut_off(self.postponed if self.config.has_supervisor else None)
         is_drained = self._wait_until_drained(_CUT_OFF_SECONDS)
-        for config, held in running:
-            with config.naming_database():
-                self._log_cut_off(held)
+        self._log_interrupted(only_ended=False)
         if not is_drained:
             return self._abandon(EXIT_UNDRAINED)
         self.has_cut_off = True
@@ -410,6 +434,13 @@ class Worker:
                 message = "Worker %s ends its process; the runs that did not end in time are then given back"
             self._log.warning("worker_abandoned", message, self.config.worker_id)
         return EXIT_UNDRAINED
+
+    def _log_interrupted(self, *, only_ended: bool) -> None:
+        for held, config in self._interrupted.items():
+            if config is not None and (held.ended or not only_ended):
+                self._interrupted[held] = None
+                with config.naming_database():
+                    self._log_cut_off(held)
 
     def _log_cut_off(self, held: HeldLease) -> None:
         """Name a run that loses its start. Nothing else would show one that every worker cuts off."""

@@ -53,11 +53,17 @@ def _stub(source: str) -> str:
 def tables() -> dict[str, str]:
     """Return the rows of each table, as Markdown, by its name."""
     from tenantfair import checks, doctor
+    from tenantfair.contrib.celery.support import ROWS
     from tenantfair.metrics.families import FAMILIES, HISTOGRAMS, TASK_ATTEMPTS, TASK_DURATION, TASK_WAIT
     from tenantfair.monitoring.prometheus import GAUGES, WANTED
 
     return {
         "checks": _rows((each.id, each.meaning) for each in checks.CHECKS.values()),
+        "celery": "".join(
+            f"| {_listed((row.settings + ' ' + row.options).split())} | {_code(row.hint) or 'nothing'} |\n"
+            for row in ROWS
+            if row.kind != "honoured"
+        ),
         "findings": _rows((each.id, each.severity.value, each.meaning) for each in doctor.KINDS.values()),
         "gauges": _rows((each.name, _listed(each.labels), each.help) for each in (*GAUGES, WANTED)),
         "counters": _rows(
@@ -76,6 +82,11 @@ def tables() -> dict[str, str]:
 def _rows(rows: Iterable[tuple[str, ...]]) -> str:
     escaped = ([cell.replace("|", r"\|") for cell in row] for row in rows)
     return "".join(f"| `{name}` | {' | '.join(cells)} |\n" for name, *cells in escaped)
+
+
+def _code(hint: str) -> str:
+    """Mark the flags, names and calls in a check's hint as code."""
+    return re.sub(r"--[\w-]+|\w+\[.*?\]|\w+\(\)|\w+_\w+|[A-Z]{4,}", r"`\g<0>`", hint)
 
 
 def _listed(names: Iterable[str]) -> str:

@@ -72,7 +72,8 @@ def execute(context: RunContext, first: Any) -> Any:
     current.attempt.set(attempt)
     message, lease = attempt.message, context.running.lease
     if revoking.SIGNAL in lease.signals:
-        revoking.cancel(message, lease.tenant_id, databases.of_tenant(lease.tenant_id, lease.database).alias)
+        alias = databases.of_tenant(lease.tenant_id, lease.database).alias
+        revoking.cancel(lease.run_id, message, lease.tenant_id, alias)
         raise AttemptEnded(runs.Released(lease, started=True))  # the cancel has taken the lease
     steps = (context.state or {}).get("steps")
     if steps is not None and context.signals:
@@ -88,7 +89,12 @@ def execute(context: RunContext, first: Any) -> Any:
         if replacing.give_up_if_broken(task, attempt, steps):
             raise AttemptEnded(runs.Released(lease, started=True))
         _await_last_step(attempt, runs.UNSET)
-    starts.refuse_second(task, context)
+    try:
+        starts.refuse_second(task, context)
+    except WorkerLostError as error:
+        if starts.is_retried(task, context):
+            _retry_lost(task, attempt, error)
+        raise
     request = tracer.request_of(task, message, is_redelivered=_is_redelivered(context.state, lease.attempt))
     if not lifecycle.is_task_process():
         tracer.receive(task, request)
@@ -104,8 +110,13 @@ def execute(context: RunContext, first: Any) -> Any:
     hard, soft = time_limits(task.app, message)
     control = context.running.monitor.control
     starts.note_first(task, context)
-    with control.limited(hard, soft, SoftTimeLimitExceeded):
-        traced = tracer.call(task, request)
+    try:
+        with control.limited(hard, soft, SoftTimeLimitExceeded):
+            traced = tracer.call(task, request)
+    except (SystemExit, KeyboardInterrupt) as error:  # it would have ended a process of Celery's
+        if starts.retries_losses(task):
+            _retry_lost(task, attempt, WorkerLostError(f"the task raised {type(error).__name__}"))
+        raise
     if traced.state != states.FAILURE or attempt.is_failure_handled:
         # Celery has acted on this end, so it stands even if it came a moment after the limit.
         control.lift_limit()
@@ -117,6 +128,16 @@ def execute(context: RunContext, first: Any) -> Any:
         logger.info("Task %s[%s] raised expected: %r", task.name, message.task_id, traced.error)
         return attempt.result or {"status": states.FAILURE}
     return _conclude(attempt, traced)
+
+
+def _retry_lost(task: Task, attempt: current.Attempt, error: WorkerLostError) -> None:
+    """End the attempt with a retry, for `retry_on_worker_lost`. Return if the task gets none."""
+    request = tracer.request_of(task, attempt.message)
+    has_retries = task.max_retries is None or attempt.message.retries < task.max_retries
+    if has_retries and not ends.has_succeeded(task, attempt.message, request):
+        reason = tracer.retry(task, request, error)
+        if attempt.next_message is not None:
+            _go_on(attempt, attempt.next_message, reason)
 
 
 def receive_in_worker(args: Any, state: Any, attempt: int) -> None:
@@ -160,7 +181,7 @@ def _guard_connections(task: Task) -> None:
             return function(*args, **kwargs)
         transactions, has_failed = OpenTransactions(), False
         try:
-            attempt.is_in_function = True
+            attempt.is_in_function, attempt.has_returned = True, False
             return function(*args, **kwargs)
         except BaseException as error:
             has_failed = not isinstance(error, TaskPredicate)
@@ -168,7 +189,7 @@ def _guard_connections(task: Task) -> None:
                 processes.kill_timed_out(attempt.context.running.monitor.control, error)
             raise
         finally:
-            attempt.is_in_function = False
+            attempt.is_in_function, attempt.has_returned = False, True
             transactions.end(has_failed=has_failed)
 
     task.run = run
@@ -187,6 +208,7 @@ def report_failure(context: RunContext, error: BaseException) -> None:
         lease = context.running.lease
         # With the mark, because the failure itself may never be stored.
         state = {**(context.state or {}), **starts.mark(lease), "failures": lease.failures + 1}
+        state[starts.FAILED] = state[starts.MARK]
         with suppress(StaleClaim), payloads.lifted_size_limit():
             context.checkpoint(state if attempt.result is None else state | {"result": attempt.result})
 

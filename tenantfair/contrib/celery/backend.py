@@ -18,7 +18,7 @@ from kombu.exceptions import EncodeError
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import canvas, chords, current, internals, replacing, results, waiting
 from tenantfair.contrib.celery.messages import PREFIX
-from tenantfair.contrib.celery.transport import from_any_thread
+from tenantfair.contrib.celery.transport import from_any_thread, with_database
 from tenantfair.core import payloads
 from tenantfair.core.errors import safe_error_text
 from tenantfair.exceptions import InvalidPayload, RunBusy, RunNotActive, RunNotFound
@@ -176,7 +176,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
         if not (task_ids := canvas.step_ids(signatures)):
             return
         meta = self._get_result_meta(self.prepare_exception(error), state, traceback, None)
-        from_any_thread(partial(_end_steps, task_ids, self._fitted(meta | {"children": []})))
+        _for_end(partial(_end_steps, task_ids, self._fitted(meta | {"children": []})))
 
     def apply_chord(self, header_result_args: tuple[Any, Any], body: Any, **_: Any) -> None:
         """Have the members that Celery sends next collected into a batch."""
@@ -194,7 +194,7 @@ class Backend(BaseBackend):  # type: ignore[misc]
             self.store_result(request.id, result, state, request=request)
         if request.group and (attempt is None or attempt.context.batch_id is None):
             join_id = canvas.join_id(request.group)
-            from_any_thread(partial(chords.wake_join, join_id, has_succeeded=state == states.SUCCESS))
+            _for_end(partial(chords.wake_join, join_id, has_succeeded=state == states.SUCCESS))
 
     def _fitted(self, meta: dict[str, Any]) -> results.Stored:
         """Return `meta` within the size limit. Celery fails a task whose result raises `EncodeError`."""
@@ -247,6 +247,11 @@ class _ReadsInPages:
                     member.maybe_throw(propagate=propagate)
             if not all(map(internals.is_cached, unread)):
                 return
+
+
+def _for_end(write: Callable[[], object]) -> None:
+    """Make a write that follows a task's end. In its attempt, that outlasts a short outage."""
+    (from_any_thread if current.attempt.get() is None else with_database)(write)
 
 
 def _end_steps(task_ids: list[str], stored: results.Stored) -> None:

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 
 from celery import Celery, Task, signals
-from celery.app.defaults import DEFAULTS
 from celery.worker.control import Panel
 from django.core.checks import CheckMessage, Error, Info, Warning
 from django.template import engines
@@ -15,10 +14,9 @@ from django.urls import get_resolver
 from kombu.common import Broadcast
 
 from tenantfair.conf import get_settings
-from tenantfair.contrib.celery import batches, internals, lifecycle, options
+from tenantfair.contrib.celery import batches, internals, lifecycle, options, rates, support
 from tenantfair.contrib.celery.messages import PREFIX
 from tenantfair.contrib.celery.queues import declared_queues
-from tenantfair.contrib.celery.rates import rate_problem
 from tenantfair.contrib.celery.tasks import import_tasks
 from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
@@ -27,12 +25,6 @@ from tenantfair.models import Run
 
 _Tasks: TypeAlias = dict[str, Task]
 
-# Celery's settings that have no effect, with what to use instead.
-_SETTINGS: Final = {
-    "task_send_sent_event": "Events are dropped. The admin and the metrics show what they would.",
-    "worker_concurrency": "Start the worker with --concurrency.",
-    "worker_send_task_events": "The admin and the metrics show what events would.",
-}
 _UNSENT_SIGNALS: Final = (
     "heartbeat_sent",
     "task_rejected",
@@ -58,10 +50,16 @@ def check_app() -> list[CheckMessage]:
     try:
         messages += _import_project(app)
         tasks = internals.tasks_so_far(app)
-        messages += [*_unused_code(app, tasks), *_locks(app, tasks), *_soft_limits(app, tasks)]
+        messages += [
+            *_rates(app, tasks),
+            *_unused_code(app, tasks),
+            *_locks(app, tasks),
+            *_soft_limits(app, tasks),
+        ]
     except Exception as error:  # a warning, because only workers need to import every task
         detail = f"Celery's tasks cannot be imported: {type(error).__name__}: {error}"
         messages.append(Warning(detail, hint="No worker will start here.", id="tenantfair.W202"))
+    messages += (_no_effect(what, hint) for what, hint in support.without_effect(app, tasks.values()))
     return [*messages, *_priorities(app, tasks), *_shared_turns(app, tasks), *_other_brokers(app)]
 
 
@@ -140,52 +138,33 @@ def _no_effect(what: str, hint: str) -> Warning:
 
 
 def _unused_settings(app: Celery) -> Iterator[CheckMessage]:
-    for name, hint in _SETTINGS.items():
-        if app.conf.get(name):
-            yield _no_effect(f"Celery's {name}", hint)
-    if app.conf.worker_pool != "prefork":
-        yield _no_effect("Celery's worker_pool", "Start the worker with --pool and --concurrency.")
-    expires = app.conf.result_expires
-    is_chosen = expires and expires != DEFAULTS["result_expires"]
-    if is_chosen and app.conf.result_backend == options.URL and not get_settings().retention:
-        yield _no_effect(
-            "Celery's result_expires", "Set TENANTFAIR['RETENTION'], or results are kept forever."
-        )
     queues = app.conf.task_queues or ()
     for queue in queues.values() if isinstance(queues, dict) else queues:
         if isinstance(queue, Broadcast):
             yield _no_effect(f"The Broadcast queue {queue.alias!r}", "Sending a task there raises an error.")
-    if default_pool() == "threads":
-        yield from _needing_processes(app)
-
-
-def _needing_processes(app: Celery) -> Iterator[CheckMessage]:
-    for name in ("worker_max_memory_per_child", "worker_max_tasks_per_child"):
-        if app.conf.get(name):
-            hint = "Set TENANTFAIR['POOL'] to 'processes', or start the worker with --max-rss or --max-tasks."
-            yield _no_effect(f"With threads, Celery's {name}", hint)
-    if app.conf.task_soft_time_limit and not (app.conf.task_time_limit or get_settings().default_timeout):
+    has_hard_limit = app.conf.task_time_limit or get_settings().default_timeout
+    if default_pool() == "threads" and app.conf.task_soft_time_limit and not has_hard_limit:
         detail = (
             "task_soft_time_limit reaches a task only when it runs Python code, and no hard limit ends it"
         )
         yield Warning(detail, hint="Set CELERY_TASK_TIME_LIMIT too.", id="tenantfair.W204")
 
 
+def _rates(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
+    if found := rates.too_fast(app, tasks.values()):
+        lead = f"{rates.problem(found)} These lines give each task a queue with its rate:"
+        hint = (
+            "Add them after your settings, or after the app's configuration where they name `app`, and have a"
+            " worker serve the queues. CELERY_WORKER_DISABLE_RATE_LIMITS = True does without the limits."
+        )
+        yield Error("\n".join([lead, *rates.advice(app, found)]), hint=hint, id="tenantfair.E203")
+
+
 def _unused_code(app: Celery, tasks: _Tasks) -> Iterator[CheckMessage]:
-    if problem := rate_problem(app, tasks.values()):
-        yield Warning(problem, hint="No worker starts that may run them.", id="tenantfair.W203")
     for name, task in tasks.items():
         if batches.is_batched(task):
             hint = "It is called with one request at a time, which can take many more queries."
             yield _no_effect(f"The batching of {name}", hint)
-        elif (task.Request, task.Strategy) != (Task.Request, Task.Strategy):
-            yield _no_effect(
-                f"The Request or Strategy of {name}", "Use the task's hooks, such as on_failure."
-            )
-    late = {name: task for name, task in tasks.items() if task.acks_late}
-    if once := sorted(name for name, task in late.items() if task.reject_on_worker_lost is False):
-        hint = "With acks_late, a dead worker's task starts again. Make it safe to repeat."
-        yield _no_effect(f"reject_on_worker_lost=False, as in {once[0]},", hint)
     for name, command in sorted(Panel.data.items()):
         if not command.__module__.startswith("celery."):
             hint = "Sending it raises NotSupported. Let tasks read what has changed from the database."

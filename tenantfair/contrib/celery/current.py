@@ -32,6 +32,8 @@ class Attempt:
     following: frozenset[str] = frozenset()
     # Whether the task's function is running. It may call others, or itself, directly.
     is_in_function: bool = False
+    # Whether that function has ended, so that only Celery's work is left: callbacks, result and hooks.
+    has_returned: bool = False
     # Whether Celery has handled a failure: stored it, and called the hooks and the error callbacks.
     is_failure_handled: bool = False
     # What the result backend has last been given for this task. The outcome stores it.

@@ -127,6 +127,15 @@ def fail(app: Celery, message: Message, error: BaseException) -> None:
         app.backend.mark_as_failure(message.task_id, error, request=context if hooks.may_call() else None)
 
 
+def has_succeeded(task: Task, message: Message, request: dict[str, Any]) -> bool:
+    """Return whether a task that was lost had sent its next step, or stored its result elsewhere."""
+    if _has_sent_next_step(message, request.get("chain")):
+        return True
+    with suppress(Exception):  # there is no result backend, or it is down
+        return bool(task.backend.get_state(message.task_id) == states.SUCCESS)
+    return False
+
+
 def _has_sent_next_step(message: Message, chain: list[Any] | None) -> bool:
     for task_id in canvas.step_ids((chain or [])[-1:], members=True)[:1]:
         with suppress(RunNotFound):

@@ -29,11 +29,12 @@ from tenantfair.contrib.celery import (
     lifecycle,
     options,
     pruning,
+    rates,
+    starts,
     transport,  # noqa: F401 - as the backend
 )
 from tenantfair.contrib.celery.messages import PREFIX, Message, latest_message
 from tenantfair.contrib.celery.queues import declared_queues
-from tenantfair.contrib.celery.rates import rate_problem
 from tenantfair.contrib.celery.tasks import adopt_later_tasks, import_tasks, loaded_app, task_named
 from tenantfair.db.internals import describe_missing
 from tenantfair.exceptions import ConfigurationError
@@ -137,6 +138,12 @@ class CeleryFramework(Framework):
         """Return that task for any name. It fails with `NotRegistered` if Celery still has none."""
         return _executing_task(name)
 
+    def can_start_again(self, name: str, state: Any) -> bool:
+        """Return whether the task, or the one that has replaced it, may simply be repeated."""
+        with suppress(LookupError, TypeError, ValueError):
+            name = Message.load(state["message"]).name
+        return (task := loaded_app().tasks.get(name)) is None or starts.may_repeat(task)
+
     def wants_isolation(self, args: Any, state: Any) -> bool:
         """Isolate a task or a call with a soft limit of its own: only a signal can end a sleep or a wait."""
         with suppress(LookupError, TypeError, ValueError):  # the attempt will report what is wrong
@@ -186,8 +193,8 @@ class CeleryFramework(Framework):
 def _app_for(queues: Sequence[str] | None) -> Celery:
     """Return the app. Raises `ConfigurationError` if a worker of these queues would exceed a task's rate."""
     app = loaded_app()
-    if problem := rate_problem(app, app.tasks.values(), queues):
-        raise ConfigurationError(problem)
+    if tasks := rates.too_fast(app, app.tasks.values(), queues):
+        raise ConfigurationError(f"{rates.problem(tasks)} `manage.py check` prints the settings for that")
     return app
 
 

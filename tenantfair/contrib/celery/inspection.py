@@ -5,27 +5,26 @@ A node is a machine with all of its worker processes. It has the name that tasks
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
-from django.db.models import QuerySet
-
 from tenantfair import databases, schema
-from tenantfair.contrib.celery.messages import PREFIX, Message, latest_message, run_id_of
+from tenantfair.contrib.celery.messages import PREFIX, Message, latest_message
+from tenantfair.contrib.celery.revoking import unfinished_calls
 from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.db.plans import index_scans_only
 from tenantfair.models import Run, WorkerStatus
-from tenantfair.runs.reading import RunView, views
+from tenantfair.runs.reading import RunView, pages, views
 from tenantfair.runs.states import SLICES, State
 
 T = TypeVar("T")
 Nodes = Mapping[str, list[WorkerStatus]]
 Answers = dict[str, Any]
 
-# How many runs of one state are read on each database for a list, and counted for a queue's length.
+# How many runs of one state are read on each database for a partial list, and counted for a queue's length.
 MOST_LISTED: Final = 1000
 MOST_COUNTED: Final = 100_000
+_LONGEST_ARGUMENT: Final = 16_384
 
 _DUE: Final[tuple[State, ...]] = ("ready", "queued")
 _KINDS: Final[Mapping[str, str]] = {
@@ -82,30 +81,32 @@ def _ping(nodes: Nodes, **_: Any) -> Answers:
 
 
 def _active(nodes: Nodes, safe: bool = False, **_: Any) -> Answers:
-    placed = _placed(nodes, _first_runs("claimed"))
-    return {name: [_request(run, name, nodes, safe=safe) for run in placed[name]] for name in nodes}
+    return _listed(nodes, ["claimed"], lambda run, name: _request(run, name, nodes, safe=safe))
 
 
 def _reserved(nodes: Nodes, **_: Any) -> Answers:
-    placed = _placed(nodes, _first_runs(*_DUE))
-    return {name: [_request(run, name, nodes) for run in placed[name]] for name in nodes}
+    return _listed(nodes, _DUE, lambda run, name: _shortened(_request(run, name, nodes)))
 
 
 def _scheduled(nodes: Nodes, **_: Any) -> Answers:
     def entry(run: RunView, name: str) -> dict[str, Any]:
         eta = run.wake_at and run.wake_at.isoformat()
-        return {"eta": eta, "priority": run.priority, "request": _request(run, name, nodes)}
+        return {"eta": eta, "priority": run.priority, "request": _shortened(_request(run, name, nodes))}
 
-    placed = _placed(nodes, _first_runs("scheduled"))
-    return {name: [entry(run, name) for run in placed[name]] for name in nodes}
+    # Code searches this list for a task, so it has to be whole.
+    return _listed(nodes, ["scheduled"], entry, is_whole=True)
 
 
 def _query_task(nodes: Nodes, ids: Iterable[str] | str, **_: Any) -> Answers:
-    run_ids = [run_id_of(task_id) for task_id in ([ids] if isinstance(ids, str) else ids)]
-    found = _everywhere(lambda alias: _celery_runs(Run.objects.using(alias).filter(run_id__in=run_ids)))
+    task_ids = [ids] if isinstance(ids, str) else list(ids)
+
+    def read(alias: str) -> list[RunView]:
+        run_ids = [run_id for task_id in task_ids for run_id in unfinished_calls(task_id, alias)]
+        return views(Run.objects.using(alias).filter(run_id__in=run_ids).order_by("-pk"))
+
     answers: Answers = {name: {} for name in nodes}
-    for name, placed in _placed(nodes, (run for run in found if run.state in _KINDS)).items():
-        for run in placed:
+    for run in _everywhere(read):
+        if run.state in _KINDS and (name := _node_of(run, nodes)):
             request = _request(run, name, nodes)
             answers[name][request["id"]] = [_KINDS[run.state], request]
     return answers
@@ -179,33 +180,51 @@ def _everywhere(read: Callable[[str], Iterable[T]]) -> list[T]:
     return [item for part in parts for item in part or ()]
 
 
-def _first_runs(*states: State) -> list[RunView]:
-    def read(alias: str) -> list[RunView]:
-        rows = Run.objects.using(alias)
-        with index_scans_only(alias):
-            firsts = (SLICES[state].of(rows, None).values("pk")[:MOST_LISTED] for state in states)
-            return [run for first in firsts for run in _celery_runs(rows.filter(pk__in=first))]
+def _listed(
+    nodes: Nodes, states: Sequence[State], entry: Callable[[RunView, str], Any], *, is_whole: bool = False
+) -> Answers:
+    """Return by node the entries of the runs in these states. It holds only a few large runs at a time."""
 
-    return _everywhere(read)
+    def read(alias: str) -> Iterator[tuple[str, Any]]:
+        rows, most = Run.objects.using(alias), None if is_whole else MOST_LISTED
+        for state in states:
+            with index_scans_only(alias):
+                first = rows.filter(pk__in=SLICES[state].of(rows, None).values("pk")[:most])
+                ours = first.filter(task_path__startswith=PREFIX).order_by("pk")
+                sizes = list(ours.values_list("pk", pages.STORED_BYTES))
+            for page in pages.by_size(sizes):
+                for run in views(rows.filter(pk__in=page).order_by("pk")):
+                    if _KINDS.get(run.state) == _KINDS[state] and (name := _node_of(run, nodes)):
+                        yield name, entry(run, name)
+
+    answers: Answers = {name: [] for name in nodes}
+    for name, each in _everywhere(read):
+        answers[name].append(each)
+    return answers
 
 
-def _celery_runs(rows: QuerySet[Run]) -> list[RunView]:
-    return views(rows.filter(task_path__startswith=PREFIX).order_by("pk"))
+def _node_of(run: RunView, nodes: Nodes) -> str | None:
+    """Return the node that executes the run, or else the first that serves its queue."""
 
-
-def _placed(nodes: Nodes, found: Iterable[RunView]) -> dict[str, list[RunView]]:
-    """Give each run to the node that executes it, or else to the first that serves its queue."""
-
-    def has(worker: WorkerStatus, run: RunView) -> bool:
+    def has(worker: WorkerStatus) -> bool:
         if run.state == "claimed":
             return worker.worker_id == run.claimed_by
         return worker.queues is None or run.queue_name in worker.queues
 
-    placed: dict[str, list[RunView]] = {name: [] for name in nodes}
-    for run in found:
-        with suppress(StopIteration):
-            placed[next(name for name in nodes if any(has(each, run) for each in nodes[name]))].append(run)
-    return placed
+    return next((name for name, workers in nodes.items() if any(map(has, workers))), None)
+
+
+def _shortened(request: dict[str, Any]) -> dict[str, Any]:
+    """Replace each large argument by the beginning of its text. The others keep their places."""
+
+    def short(value: Any) -> Any:
+        return value if len(text := repr(value)) <= _LONGEST_ARGUMENT else f"{text[:100]}..."
+
+    if isinstance(args := request["args"], list):
+        request["args"] = list(map(short, args))
+    if isinstance(kwargs := request["kwargs"], dict):
+        request["kwargs"] = {name: short(value) for name, value in kwargs.items()}
+    return request
 
 
 def _request(run: RunView, node: str, nodes: Nodes, *, safe: bool = False) -> dict[str, Any]:

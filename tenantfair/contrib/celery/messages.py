@@ -43,6 +43,18 @@ def run_id_of(task_id: object) -> UUID:
         return uuid5(NAMESPACE_OID, str(task_id))
 
 
+def further_run_id(task_id: object, sender: str | None) -> UUID:
+    """Return the id of the run of a call whose task id names an unfinished run already."""
+    first, _ = further_run_ids(task_id)
+    return UUID(bytes=first.bytes[:8] + uuid5(first, str(sender)).bytes[8:])
+
+
+def further_run_ids(task_id: object) -> tuple[UUID, UUID]:
+    """Return the bounds of all such ids. They share their first half, so the index of ids finds them."""
+    half = uuid5(run_id_of(task_id), "further").bytes[:8]
+    return UUID(bytes=half + b"\x00" * 8), UUID(bytes=half + b"\xff" * 8)
+
+
 @dataclass(frozen=True, kw_only=True, repr=False)
 class Message:
     """A task message of Celery's protocol 2. The body stays as the app's serializer wrote it."""

@@ -7,13 +7,13 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
-from uuid import UUID, uuid5
+from uuid import UUID
 
 from tenantfair import databases, runs
 from tenantfair.conf import get_settings
 from tenantfair.contrib.celery import current, options, replacing, revoking
 from tenantfair.contrib.celery.exceptions import MessageTooLarge
-from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, UNLOCK, Message
+from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, UNLOCK, Message, further_run_id
 from tenantfair.contrib.celery.tasks import CeleryTask, task_named
 from tenantfair.core import payloads, simulated_time
 from tenantfair.core.values import supports_priorities
@@ -208,7 +208,7 @@ def _publish_again(message: Message, run: runs.NewRun) -> None:
     except RunExists:
         # A broker runs both. The id keeps naming the first.
         with suppress(RunExists):  # a repetition
-            create(replace(run, run_id=uuid5(message.run_id, str(message.sender))))
+            create(replace(run, run_id=further_run_id(message.task_id, message.sender)))
 
 
 def _release_id(run_id: UUID, using: str) -> None:

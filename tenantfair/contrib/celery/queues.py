@@ -21,10 +21,20 @@ def declared_queues(app: Celery, tasks: Iterable[Task]) -> set[str]:
 def known_queue(app: Celery, task: Task) -> str | None:
     """Return the queue of a call that names none, or None if a router function may choose it."""
     if not (queue := getattr(task, "queue", None)):
-        if not all(isinstance(router, MapRoute) for router in app.amqp.routes):
+        if (route := known_route(app, task)) is None:
             return None
-        queue = (app.amqp.router.lookup_route(task.name) or {}).get("queue") or app.conf.task_default_queue
+        queue = route.get("queue") or app.conf.task_default_queue
     return str(getattr(queue, "name", queue))
+
+
+def known_route(app: Celery, task: Task) -> Mapping[str, Any] | None:
+    """Return the task's entry in `task_routes`, or None if a router function is asked first."""
+    for router in app.amqp.routes:
+        if not isinstance(router, MapRoute):
+            return None
+        if (route := router(task.name)) is not None:
+            return dict(route)
+    return {}
 
 
 def _routed_queues(routers: Any) -> Iterator[object]:

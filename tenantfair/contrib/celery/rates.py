@@ -1,38 +1,97 @@
-"""Finds the tasks that rely on Celery's `rate_limit`, which nothing here would keep."""
+"""Finds the tasks whose `rate_limit` nothing would keep, and writes the settings that would."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 from celery import Celery, Task
 from celery.utils.time import rate
+from django.conf import settings
 
-from tenantfair.contrib.celery.queues import known_queue
+from tenantfair.conf import SETTING, get_settings
+from tenantfair.contrib.celery.queues import known_queue, known_route
 from tenantfair.execution import UnknownTask
 from tenantfair.execution.resolve import require_allowed_module
+from tenantfair.quantities import parse_rate
 
 
-def rate_problem(app: Celery, tasks: Iterable[Task], queues: Sequence[str] | None = None) -> str | None:
-    """Return which tasks of a worker with these queues have a rate, and the settings that would keep it."""
-    limited = [task for task in tasks if rate(task.rate_limit) and _may_run(app, task, queues)]
-    if not limited or app.conf.worker_disable_rate_limits:
-        return None
-    limited.sort(key=lambda task: task.name)
-    routes = {task.name: {"queue": task.name} for task in limited}
-    limits = {task.name: {"rate": _as_text(rate(task.rate_limit))} for task in limited}
+def too_fast(app: Celery, tasks: Iterable[Task], queues: Sequence[str] | None = None) -> list[Task]:
+    """Return the tasks that a worker with these queues could start faster than their `rate_limit`."""
+    if app.conf.worker_disable_rate_limits:
+        return []
+    limited = (task for task in tasks if rate(task.rate_limit) and _may_run(app, task, queues))
+    return sorted((task for task in limited if not _is_kept(app, task)), key=lambda task: task.name)
+
+
+def problem(tasks: Sequence[Task]) -> str:
+    """Return the sentence that names these tasks."""
+    return f"No queue's rate keeps the rate_limit of {', '.join(task.name for task in tasks)}."
+
+
+def advice(app: Celery, tasks: Sequence[Task]) -> Iterator[str]:
+    """Yield Python statements that give each task a queue with its rate, and keep all other entries."""
+    if routed := [task for task in tasks if not getattr(task, "queue", None)]:
+        routes = {task.name: _other_options(app, task) | {"queue": task.name} for task in routed}
+        yield _adding(app, "task_routes", _literal(routes))
     # A task's own queue would win over its route.
-    annotations = {
-        task.name: {"rate_limit": 0} | (routes[task.name] if getattr(task, "queue", None) else {})
-        for task in limited
+    existing, added = app.conf.task_annotations or {}, {}
+    for task in (task for task in tasks if getattr(task, "queue", None)):
+        name, queue = _literal(task.name), {"queue": task.name}
+        if not isinstance(existing, dict) or "queue" in existing.get("*", ()):
+            yield f"# Change the queue of {task.name} to {name}, in its decorator or annotation."
+        elif task.name in existing:
+            # A new dictionary, because several tasks may share the old one.
+            entry = f"{_place(app, 'task_annotations')}[{name}]"
+            yield f"{entry} = {entry} | {_literal(queue)}"
+        else:
+            added[task.name] = queue
+    if added:
+        yield _adding(app, "task_annotations", _literal(added))
+    given = getattr(settings, SETTING).get("QUEUE_LIMITS") or {}
+    limits = {
+        task.name: _plain(given.get(task.name, {})) | {"rate": _as_text(rate(task.rate_limit))}
+        for task in tasks
     }
-    return (
-        f"Nothing would keep the rate_limit of {', '.join(routes)}. These entries give each task a queue with"
-        " that rate, for all workers together. Add them to your settings, and have a worker serve the queues:"
-        f"\nCELERY_TASK_ROUTES = {json.dumps(routes)}"
-        f"\nCELERY_TASK_ANNOTATIONS = {json.dumps(annotations)}"
-        f'\nTENANTFAIR["QUEUE_LIMITS"] = {json.dumps(limits)}'
-    )
+    yield f'TENANTFAIR["QUEUE_LIMITS"] {"|=" if given else "="} {_literal(limits)}'
+
+
+def _place(app: Celery, name: str) -> str:
+    """Return where the project sets this: in Django's settings, unless it has done so on the app."""
+    setting = f"CELERY_{name.upper()}"
+    return f"app.conf.{name}" if app.conf.get(name) and not hasattr(settings, setting) else setting
+
+
+def _adding(app: Celery, name: str, entries: str) -> str:
+    place, value = _place(app, name), app.conf.get(name)
+    if not value:
+        return f"{place} = {entries}"
+    if isinstance(value, dict):
+        return f"{place} |= {entries}"
+    return f"{place} = [{entries}, {'*' if isinstance(value, list | tuple) else ''}{place}]"
+
+
+def _other_options(app: Celery, task: Task) -> dict[str, Any]:
+    """Return what the task's present route sets besides its way, such as a priority."""
+    route = _plain(known_route(app, task) or {})
+    return {name: route[name] for name in route if name not in ("queue", "exchange", "routing_key")}
+
+
+def _plain(options: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in options.items() if type(value) in (str, int, float)}
+
+
+def _literal(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False)
+
+
+def _is_kept(app: Celery, task: Task) -> bool:
+    if (given := get_settings().queue_limits.get(known_queue(app, task) or "", {}).get("rate")) is None:
+        return False
+    wanted = rate(task.rate_limit)
+    # No queue can be slower than one start a day.
+    return parse_rate(given).micros >= min(int(1_000_000 / wanted), parse_rate("1/d").micros)
 
 
 def _may_run(app: Celery, task: Task, queues: Sequence[str] | None) -> bool:

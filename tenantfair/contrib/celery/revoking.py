@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -11,13 +11,21 @@ from uuid import UUID
 from celery import states
 from celery.backends.base import DisabledBackend
 from django.db import IntegrityError, transaction
+from django.db.models import Q
 from django.db.models.functions import Now
 
 from tenantfair import databases, runs
 from tenantfair.contrib.celery import tracer
-from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
+from tenantfair.contrib.celery.messages import (
+    OWN_TASKS,
+    PREFIX,
+    Message,
+    further_run_ids,
+    latest_message,
+    run_id_of,
+)
 from tenantfair.contrib.celery.tasks import loaded_app, task_named
-from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
+from tenantfair.exceptions import DatabasesUnavailable, RunBusy, RunNotActive, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.actions.single import cancel_unannounced
@@ -37,22 +45,47 @@ def revoke(task_ids: Iterable[str], *, terminate: bool) -> None:
     If another transaction has locked a run, the others are revoked and then `RunBusy` is raised.
     """
     using = run_defaults(task_named(PLACEHOLDER)).database
-    busy: RunBusy | None = None
+    busy: list[RunBusy] = []
     for task_id in task_ids:
+        if _revoke_unfinished(task_id, terminate, using, busy):
+            continue
         try:
-            databases.search(partial(_revoke_run, task_id, terminate), using)
+            databases.search(partial(_revoke_run, run_id_of(task_id), terminate), using)
         except RunNotFound:
             _revoke_unsent(task_id, terminate, using)
         except RunBusy as error:
-            busy = error
-    if busy is not None:
-        raise busy
+            busy.append(error)
+    if busy:
+        raise busy[-1]
 
 
-def cancel(message: Message, tenant_id: str | None, alias: str, *, terminated: bool = False) -> None:
-    """Cancel the message's run and announce that, or do neither."""
+def unfinished_calls(task_id: str, alias: str) -> list[UUID]:
+    """Return the ids of the unfinished runs that have this task id."""
+    rows = Run.objects.using(alias).filter(task_path__startswith=PREFIX, finished_at=None, moving_to=None)
+    of_task = Q(run_id=run_id_of(task_id)) | Q(run_id__range=further_run_ids(task_id))
+    return list(rows.filter(of_task).values_list("run_id", flat=True))
+
+
+def _revoke_unfinished(task_id: str, terminate: bool, using: str | None, busy: list[RunBusy]) -> bool:
+    """Revoke every unfinished call with this id on the databases that answer. Return whether any exists."""
+    found: list[UUID] = []
+    with suppress(DatabasesUnavailable):  # the search that follows raises it if nothing is found
+        databases.on_each(lambda alias: found.extend(unfinished_calls(task_id, alias)), using)
+    for run_id in found:
+        try:
+            with suppress(RunNotFound):
+                databases.search(partial(_revoke_run, run_id, terminate), using)
+        except RunBusy as error:
+            busy.append(error)
+    return bool(found)
+
+
+def cancel(
+    run_id: UUID, message: Message, tenant_id: str | None, alias: str, *, terminated: bool = False
+) -> None:
+    """Cancel a run and announce that for its message, or do neither."""
     with transaction.atomic(using=alias), working_for(tenant_id):
-        cancel_unannounced(message.run_id, using=alias)
+        cancel_unannounced(run_id, using=alias)
         announce(message, terminated=terminated)
 
 
@@ -78,8 +111,7 @@ def announce(message: Message, *, terminated: bool = False) -> None:
     tracer.revoke(task, tracer.readable_request(task, message), "terminated" if terminated else "revoked")
 
 
-def _revoke_run(task_id: str, terminate: bool, alias: str) -> None:
-    run_id = run_id_of(task_id)
+def _revoke_run(run_id: UUID, terminate: bool, alias: str) -> None:
     run = runs.get(run_id, tenant_id=runs.ALL_TENANTS, using=alias)
     if not run.task_path.startswith(PREFIX) or (SIGNAL in run.pending_signals and not terminate):
         return
@@ -95,7 +127,8 @@ def _signal_and_cancel(run_id: UUID, terminate: bool, alias: str) -> None:
             return
         is_running = run.state == "claimed"
         if terminate or not is_running:
-            cancel(latest_message(run.args[0], run.saved_state), run.tenant_id, alias, terminated=is_running)
+            message = latest_message(run.args[0], run.saved_state)
+            cancel(run_id, message, run.tenant_id, alias, terminated=is_running)
 
 
 def _revoke_unsent(task_id: str, terminate: bool, using: str | None) -> None:
@@ -127,6 +160,6 @@ def _revoke_unsent(task_id: str, terminate: bool, using: str | None) -> None:
                 for other in aliases:
                     # Not deleted, because a web process's role may not.
                     Run.objects.using(other).filter(**columns).update(run_id=new_run_id())
-                _revoke_run(task_id, terminate, alias)
+                _revoke_run(message.run_id, terminate, alias)
                 return
     announce(message)

@@ -32,6 +32,8 @@ logger = logging.getLogger("tenantfair.execution")
 
 # Its value is the time of the run's last failure before the start. The state of a next message lacks it.
 MARK: Final = "began_after"
+# It equals the mark once the failure of that start has been announced.
+FAILED: Final = "failed_after"
 # These of Celery's own tasks call the project's. The others are safe to repeat.
 _CALLING: Final = ("celery.map", "celery.starmap")
 _DELAY: Final = timedelta(seconds=1)
@@ -50,7 +52,7 @@ def mark(lease: Lease) -> dict[str, Any]:
 def refuse_second(task: Task, context: RunContext) -> None:
     """Raise `WorkerLostError` if the task has begun before, and may not begin again."""
     state, lease = context.state or {}, context.running.lease
-    if MARK not in state or _may_repeat(task):
+    if MARK not in state or may_repeat(task):
         return
     # A failure was stored since, and only an operator's retry resets their count.
     if lease.failures or last_failed_at(lease) in (None, state[MARK]):
@@ -59,7 +61,7 @@ def refuse_second(task: Task, context: RunContext) -> None:
 
 def note_first(task: Task, context: RunContext) -> None:
     """Commit the mark, or else end the attempt."""
-    if _may_repeat(task):
+    if may_repeat(task):
         return
     lease, kept = context.running.lease, own_connections()
     try:
@@ -97,5 +99,19 @@ def _commit_mark(lease: Lease, alias: str) -> None:
             write()
 
 
-def _may_repeat(task: Task) -> bool:
-    return bool(task.acks_late) or (task.name.startswith("celery.") and task.name not in _CALLING)
+def is_retried(task: Task, context: RunContext) -> bool:
+    """Return whether the task has asked for a retry after its loss, and has not failed before that."""
+    state = context.state or {}
+    return retries_losses(task) and not (FAILED in state and state[FAILED] == state.get(MARK))
+
+
+def may_repeat(task: Task) -> bool:
+    """Return whether the task simply starts again if it is cut off."""
+    if task.name.startswith("celery.") and task.name not in _CALLING:
+        return True
+    return bool(task.acks_late) and not retries_losses(task)
+
+
+def retries_losses(task: Task) -> bool:
+    """Return whether the loss of the task's process counts as one of its retries."""
+    return bool(getattr(task, "retry_on_worker_lost", False))  # from Celery 5.7 on

@@ -17,7 +17,7 @@ from billiard.einfo import ExceptionInfo
 from celery import Task, signals, states
 from celery.app import trace
 from celery.app.task import Context
-from celery.exceptions import MaxRetriesExceededError, Reject
+from celery.exceptions import MaxRetriesExceededError, Reject, Retry
 from kombu.utils.imports import symbol_by_name
 
 from tenantfair.contrib.celery import batches, current, options
@@ -145,6 +145,23 @@ def call(task: Task, request: dict[str, Any]) -> Traced:
     except _Interrupted as interruption:
         return Traced(states.FAILURE, interruption.args[0])
     return Traced(states.SUCCESS) if info is None else Traced(info.state, info.retval)
+
+
+def retry(task: Task, request: dict[str, Any], error: BaseException) -> Retry | None:
+    """Have the task retried for an error that it has not seen. Store that, and call `on_retry`."""
+    context = Context(request, called_directly=False)
+    task.request_stack.push(context)
+    try:
+        task.retry(exc=error)
+    except Retry as reason:
+        try:
+            _TraceInfo(states.RETRY, reason).handle_retry(task, context, _stores_errors(task, context))
+        except Exception as failure:  # the retry has been sent, and stands
+            trace.logger.error("on_retry of %s raised %s", task.name, type(failure).__name__)
+        return reason
+    finally:
+        task.request_stack.pop()
+    return None
 
 
 @backlog.exempt()

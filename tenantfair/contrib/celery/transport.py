@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
@@ -23,11 +25,15 @@ from tenantfair.exceptions import BacklogFull
 from tenantfair.execution.isolation import has_running_loop
 from tenantfair.execution.leftovers.schemas import for_job
 from tenantfair.execution.sessions.transactions import close_broken
+from tenantfair.jitter import jittered
 from tenantfair.own_connections import own_connections
 
 T = TypeVar("T")
 
 _MAILBOX: Final = ".pidbox"
+# For how long a task that has returned waits for the database, to send what follows it.
+_OUTAGE_SECONDS: Final = 60.0
+_PAUSE_SECONDS: Final = 0.5
 # The unread replies to the last control command, with their queue. kombu reads them on another connection.
 _replies: Final[ContextVar[list[tuple[dict[str, Any], str]]]] = ContextVar("tenantfair_celery_replies")
 
@@ -175,7 +181,7 @@ def with_database(function: Callable[[], T]) -> T:
     except BacklogFull as error:
         raise BrokerBacklogFull(error.tenant_id, error.max_backlog) from None
     except OperationalError as error:
-        # In a task, Celery would handle a broker's error, where the worker repeats the attempt.
+        # In a task, Celery would handle a broker's error, where the worker excuses the attempt.
         if current.attempt.get() is None and sqlstates.is_unavailable(error):
             raise BrokerUnavailable(*error.args) from error.__cause__
         raise
@@ -193,27 +199,56 @@ def _reconnecting(function: Callable[[], T]) -> T:
     """Return `function()`, which is called again if it finds that the database has closed the connection.
 
     Django replaces a dead connection only between requests. Without this, `celery beat` would lose the first
-    task after a restart of the database, and all later ones. A worker repeats the whole attempt instead.
+    task after a restart of the database, and all later ones.
     """
-    if current.attempt.get() is not None:
-        # A soft time limit can interrupt a query of the task's, or one of these.
-        ours = [connections[alias] for alias in databases.aliases()]
-        close_broken([each for each in ours if each.autocommit])
-        try:
-            return function()
-        finally:
-            close_broken([each for each in ours if each.autocommit])
+    if (attempt := current.attempt.get()) is not None:
+        return _in_attempt(attempt, function)
     try:
         return function()
     except OperationalError as error:
-        opened = [each for each in own_connections() if each.connection is not None]
-        is_repeatable = all(each.autocommit for each in opened)
-        if not (is_repeatable and sqlstates.is_disconnect(error)):
+        if not (sqlstates.is_disconnect(error) and _close_dead()):
             raise
-        for each in opened:
-            if not each.is_usable():
-                each.close()
     return function()
+
+
+def _in_attempt(attempt: current.Attempt, function: Callable[[], T]) -> T:
+    """Do the same for a task, which may be unable to start again. After its function, outwait an outage."""
+    control = attempt.context.running.monitor.control
+    ours = [connections[alias] for alias in databases.aliases()]
+    sent, is_first = set(attempt.sent), True
+    give_up_at = time.monotonic() + (_OUTAGE_SECONDS if attempt.has_returned else 0.0)
+    with ExitStack() as stack:
+        while True:
+            # A soft time limit can interrupt a query of the task's, or one of these.
+            close_broken([each for each in ours if each.autocommit])
+            try:
+                return function()
+            except OperationalError as error:
+                may_wait = sqlstates.is_unavailable(error) and time.monotonic() < give_up_at
+                is_stale = is_first and sqlstates.is_disconnect(error)
+                if control.is_asked or not ((may_wait or is_stale) and _close_dead()):
+                    raise
+            finally:
+                close_broken([each for each in ours if each.autocommit])
+            attempt.sent &= sent  # so that a message that did arrive is seen as a repetition
+            if is_first:
+                is_first = False
+                stack.enter_context(control.untimed())
+            else:
+                for each in ours:
+                    each.close()  # it may lead to a server that has become a standby
+                time.sleep(jittered(_PAUSE_SECONDS))
+
+
+def _close_dead() -> bool:
+    """Close this thread's dead connections. Return False instead if any is in a transaction."""
+    opened = [each for each in own_connections() if each.connection is not None]
+    if not all(each.autocommit for each in opened):
+        return False
+    for each in opened:
+        if not each.is_usable():
+            each.close()
+    return True
 
 
 def from_any_thread(function: Callable[[], T]) -> T:

@@ -28,8 +28,8 @@ A worker serves all of tenantfair's databases unless --database names some. They
 A worker serves all queues unless --queue or --exclude-queue names some. A tenant's cap holds across all.
 
 SIGTERM or SIGINT drains: nothing more is claimed, what has not begun is given back, running tasks may end or
-yield until --drain-timeout and are then given back. A second signal ends the process at once, unless
-it is a SIGTERM within 2 s of the first, or a SIGINT within 0.5 s.
+yield until --drain-timeout and are then given back. Tasks that cannot start again are waited for. A second
+signal ends the process at once, unless it is a SIGTERM within 2 s of the first, or a SIGINT within 0.5 s.
 
 A task that does not stop at its time limit or after a cancel is ended with its process, which is replaced.
 After that, or a crash, the runs of its tenant execute in task processes for a while.

@@ -8,7 +8,7 @@ With `CANCEL_GRACE`, a cancelled task gets that long before the second step.
 
 From the second step on, a worker that owns its process no longer trusts it. It isolates the task's tenant,
 claims no more, and is replaced once its other tasks have ended. A stuck run waits for those for at most
-`FREEZE_TIMEOUT`. In any other process the worker abandons a stuck thread.
+`FREEZE_TIMEOUT`, unless one cannot start again. In any other process the worker abandons a stuck thread.
 
 A task in a task process is not stopped here, but by the thread that follows it. Coroutines that are stranded
 behind one that blocks their shared event loop are given back once no thread works for them.
@@ -23,7 +23,7 @@ from datetime import timedelta
 from typing import Final
 from uuid import UUID
 
-from tenantfair import metrics
+from tenantfair import frameworks, metrics
 from tenantfair.execution import leftovers
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
@@ -121,6 +121,24 @@ class Timeouts(Service):
             waiting = (held for held in in_threads if held.monitor.control.waits_for_lock)
             self._locked_out = {held: self._locked_out.get(held, now) for held in waiting}
 
+    def to_finish(self, *, is_patient: bool = False) -> list[HeldLease]:
+        """Return the running tasks that no end of the worker may cut off, because they cannot start again.
+
+        With `is_patient`, also those that their framework lets finish. A task that is stuck after its own
+        time limit or a cancel is never among them.
+        """
+        stuck = {held for held, stopping in self._stopping.items() if stopping.is_stuck}
+        return [
+            held
+            for held in self._leases.unconcluded()
+            if held not in stuck
+            and (owner := frameworks.owner(path := held.lease.task_path)) is not None
+            and (
+                (is_patient and owner.finishes_tasks)
+                or not owner.can_start_again(frameworks.task_name(path), held.lease.state)
+            )
+        ]
+
     @property
     def are_all_stuck(self) -> bool:
         """Whether no task is left that may still end by itself."""
@@ -146,6 +164,20 @@ class Timeouts(Service):
         self._postponed = postponed
         in_thread(self._cut_off)
 
+    def interrupt(self, held: HeldLease) -> None:
+        """Have a task end, so that its run is given back. Call it until that has happened.
+
+        A thread that does not end keeps its run, or it could go on beside the next attempt.
+        """
+        control, grace = held.monitor.control, self.config.settings.stop_grace
+        if held.kill_child is not None:
+            control.is_cut_off = True  # the thread that follows it passes this on
+        elif control.cut_off():
+            control.ask()
+            interrupt(control)
+        elif control.is_cut_off and control.thread and time.monotonic() - control.asked_at > grace:
+            sessions.running.disconnect(control.thread)  # the tasks that go on may wait for its row locks
+
     def _cut_off(self) -> None:
         """Interrupt the tasks before their runs are given back, so that none goes on beside its next attempt.
 
@@ -154,11 +186,7 @@ class Timeouts(Service):
         deadline = time.monotonic() + UNWINDING_SECONDS
         while True:
             for held in self._leases.unconcluded():
-                if held.kill_child is not None:
-                    held.monitor.control.is_cut_off = True  # the thread that follows it passes this on
-                elif held.monitor.control.cut_off():
-                    held.monitor.control.ask()
-                    interrupt(held.monitor.control)
+                self.interrupt(held)
             if self.are_all_stuck or time.monotonic() > deadline:
                 break
             time.sleep(UNWINDING_SECONDS / 25)

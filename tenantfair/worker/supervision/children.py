@@ -49,6 +49,8 @@ class Report:
     is_healthy: bool = False
     is_debugged: bool = False
     is_damaged: bool = False
+    # It runs a task that cannot start again.
+    must_finish: bool = False
     wants_successor: bool = False
     # It has left its reserved threads to another worker.
     wants_reserve: bool = False
@@ -168,6 +170,8 @@ class Child:
             stops += [table[LOST_AT] or math.inf for table in self.tables]
             if now > min(min(stops) + report.stop_grace, self._alive_at + report.freeze_timeout):
                 return "frozen"
+        if report.must_finish:
+            return None
         deadline = stopped_at + report.drain_timeout
         if report.drain_deadline is not None:
             # A finished worker may wait for a change of code.

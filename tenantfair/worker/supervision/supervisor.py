@@ -382,7 +382,7 @@ class Supervisor:
         """Let a retiring worker go on beside a successor, and bound the number of those that do."""
         if (child := slot.child) is None or time.monotonic() - child.retiring_since < _OVERLAP_SECONDS:
             return
-        damaged = [each for each in slot.workers() if each.report.is_damaged]
+        damaged = [each for each in slot.workers() if each.report.is_damaged and not each.report.must_finish]
         if len(damaged) > _MOST_DAMAGED:
             if not damaged[0].is_dismissed:
                 damaged[0].is_dismissed = True

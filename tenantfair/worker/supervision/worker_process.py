@@ -206,6 +206,7 @@ def _report_of(worker: Worker) -> Report:
         is_healthy=worker.is_healthy,
         is_debugged=is_debugged(),
         is_damaged=worker.is_retiring,
+        must_finish=worker.must_finish,
         wants_successor=worker.wants_successor,
         wants_reserve=config.part == "lender",
         is_incomplete=worker.is_incomplete,

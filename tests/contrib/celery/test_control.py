@@ -1,6 +1,8 @@
 """Celery's control commands are answered from the database, or refused with advice."""
 
 import asyncio
+import secrets
+import tracemalloc
 from datetime import timedelta
 
 import pytest
@@ -89,6 +91,30 @@ def test_lists_and_counts_are_bounded(inspect, monkeypatch):
 
     assert ids(inspect.reserved())["celery@b"] == sent[:2]
     assert inspection.queue_length("celery") == 3
+
+
+def test_all_scheduled_tasks_are_listed(inspect, monkeypatch):
+    monkeypatch.setattr(inspection, "MOST_LISTED", 2)
+    sent = [note.apply_async(countdown=600).id for _ in range(4)]
+
+    assert ids(inspect.scheduled())["celery@b"] == sent
+
+
+@pytest.mark.parametrize(("question", "countdown"), [("scheduled", 600), ("reserved", None)])
+def test_a_list_does_not_hold_all_large_arguments(inspect, question, countdown):
+    size, count = 2**19, 24
+    for number in range(count):
+        note.apply_async([number, secrets.token_hex(size // 2)], countdown=countdown)
+
+    tracemalloc.start()
+    try:
+        found = getattr(inspect, question)()["celery@b"]
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert [each.get("request", each)["args"][0] for each in found] == list(range(count))
+    assert peak < size * count / 2
 
 
 def test_a_machine_is_described(inspect):

@@ -1,5 +1,6 @@
 """A lost connection fails and doubles no task, and a database that is down stops only its own tenants."""
 
+import os
 from datetime import timedelta
 
 import psycopg
@@ -9,10 +10,12 @@ from celery.exceptions import TimeoutError as CeleryTimeoutError
 from django.db import OperationalError, connection
 
 from tenantfair import runs
+from tenantfair.contrib.celery import transport
 from tenantfair.execution import LeaseMonitor, execute
 from tenantfair.models import Run
 from tenantfair.tenants import tenant
 from tenantfair.testing import drain
+from tenantfair.worker import Worker
 from tests.contrib.celery import stored
 from tests.contrib.celery.stored import broken, calls, echo, errback, fragile, stored_project, total  # noqa: F401
 from tests.contrib.celery.test_attempts import lease
@@ -57,6 +60,51 @@ def test_a_task_whose_insert_was_not_answered_is_sent_once(is_id_taken):
     with connection.execute_wrapper(lose_answer):
         echo.apply_async(task_id="id")
     assert (len(lost), Run.objects.count()) == (1, 1 + is_id_taken)
+
+
+@stored.app.task(name="lose the connection")
+def lose_connection(sends=False):
+    with connection.cursor() as cursor, psycopg.connect(os.environ["DATABASE_URL"]) as other:
+        cursor.execute("SELECT pg_backend_pid()")
+        other.execute("SELECT pg_terminate_backend(%s, 10000)", cursor.fetchone())
+    if sends:
+        echo.delay("sent")
+
+
+@pytest.mark.parametrize("sends", [False, True])
+@pytest.mark.parametrize(
+    "following",
+    [lambda: echo.si(1), lambda: chord([echo.si(1), echo.si(0)], total.s())],
+    ids=["a step", "a chord"],
+)
+def test_a_chain_goes_on_after_a_step_whose_idle_connection_was_closed(following, sends):
+    result = chain(lose_connection.si(sends), following())()
+    Worker(until_idle=True).run()
+    drain(now=timedelta(minutes=2))
+    assert (fresh(result).result, calls.count(("acme", "sent"))) == (1, sends)
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize(("patience", "expected"), [(60, (runs.Completed, 2)), (0, (runs.Released, None))])
+def test_a_step_that_ends_in_an_outage_waits_and_sends_the_next_once(
+    monkeypatch, is_stored, patience, expected
+):
+    monkeypatch.setattr(transport, "_OUTAGE_SECONDS", patience)
+    monkeypatch.setattr(transport, "_PAUSE_SECONDS", 0.001)
+    chain(echo.s(1), echo.s())()
+    first, refusals = lease(), [1, 2, 3]
+
+    def refuse(execute, sql, params, many, context):
+        if "INSERT INTO tenantfair_run" not in sql or not refusals:
+            return execute(sql, params, many, context)
+        if refusals.pop() == 3 and is_stored:
+            execute(sql, params, many, context)
+        raise OperationalError from psycopg.errors.AdminShutdown()
+
+    with connection.execute_wrapper(refuse):
+        outcome = execute(first, monitor=excusing_once())
+
+    assert (type(outcome), Run.objects.count() if patience else None) == expected
 
 
 @pytest.fixture

@@ -1,8 +1,12 @@
-"""A worker doesn't start while a task relies on a `rate_limit`, and prints the settings that keep it."""
+"""A task's `rate_limit` needs a queue that is no faster. `check` prints the settings for one."""
 
 import pytest
 from celery import Celery
+from django.core.management import call_command
+from django.core.management.base import SystemCheckError
 
+from tenantfair import runs
+from tenantfair.contrib.celery.checks import check_app
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.models import Run
 from tenantfair.tenants import tenant
@@ -36,11 +40,81 @@ def work(**options):
     return Worker(until_idle=True, **options).run()
 
 
-def printed_settings():
-    with pytest.raises(ConfigurationError, match=r"rate_limit of shop\.sync\.") as refusal:
+def errors():
+    return [message for message in check_app() if message.id == "tenantfair.E203"]
+
+
+def printed_settings(**existing):
+    """Return the settings after the lines that `check` prints have run at their end."""
+    with pytest.raises(ConfigurationError, match=r"rate_limit of .*shop\.sync.*\. `manage.py check`"):
         work()
-    exec(str(refusal.value).partition("\n")[2], found := {"TENANTFAIR": {}})
+    (error,) = errors()
+    exec(error.msg.partition("\n")[2], found := {"TENANTFAIR": {}, "app": app, **existing})
     return found
+
+
+def route_mail(name, *args, **options):
+    return "mail" if name == "shop.mail" else None
+
+
+@pytest.mark.parametrize("options", [{}, {"queue": "slow"}])
+@pytest.mark.parametrize(
+    "routes",
+    [
+        {"shop.mail": "mail", "shop.s*": {"queue": "bulk", "priority": 3}},
+        [route_mail],
+        route_mail,
+        ([("shop.mail", "mail")],),
+    ],
+)
+@pytest.mark.parametrize("name", ["*", "shop.sync"])
+def test_the_printed_settings_keep_the_projects_other_entries(define, settings, options, routes, name):
+    settings.CELERY_TASK_ROUTES = routes = routes.copy() if isinstance(routes, dict) else routes
+    settings.CELERY_TASK_ANNOTATIONS = annotations = {name: {"rate_limit": "6/h", "acks_late": True}}
+    settings.TENANTFAIR = ours = settings.TENANTFAIR | {"QUEUE_LIMITS": {"mail": {"cap": 2}}}
+    define(options, task_routes=routes, task_annotations=annotations)
+
+    found = printed_settings(CELERY_TASK_ROUTES=routes, CELERY_TASK_ANNOTATIONS=annotations, TENANTFAIR=ours)
+
+    task = define(
+        options, task_routes=found["CELERY_TASK_ROUTES"], task_annotations=found["CELERY_TASK_ANNOTATIONS"]
+    )
+    assert (errors(), task.acks_late, ours["QUEUE_LIMITS"]["mail"]) == ([], True, {"cap": 2})
+    assert app.amqp.router.route({}, "shop.mail")["queue"].name == "mail"
+    assert runs.get(task.delay().id).queue_name == "shop.sync"
+    assert Run.objects.get().priority == (3 if isinstance(routes, dict) else 0)
+
+
+def test_routes_that_are_set_on_the_app_are_extended_there(define):
+    define({"rate_limit": "6/h"}, task_routes={"shop.mail": "mail"})
+
+    assert "CELERY_TASK_ROUTES" not in printed_settings()
+    assert app.conf.task_routes == {"shop.mail": "mail", "shop.sync": {"queue": "shop.sync"}}
+
+
+@pytest.mark.parametrize(
+    ("wanted", "limit", "is_kept"),
+    [
+        ("7/m", {"rate": "7/m"}, True),
+        ("7/m", {"rate": "1/m"}, True),
+        ("0.01/h", {"rate": "1/d"}, True),
+        ("7/m", {"rate": "8/m"}, False),
+        ("7/m", {"cap": 1}, False),
+    ],
+)
+def test_a_queue_that_is_no_faster_is_accepted(define, settings, wanted, limit, is_kept):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"QUEUE_LIMITS": {"mail": limit}}
+    define({"rate_limit": wanted}, task_routes={"shop.*": "mail"})
+
+    assert (not errors()) == is_kept
+    assert not is_kept or work() == 0
+
+
+def test_the_error_stops_migrate(define):
+    define({"rate_limit": "1/s"})
+
+    with pytest.raises(SystemCheckError, match="E203"):
+        call_command("migrate", skip_checks=False, verbosity=0)
 
 
 @pytest.mark.parametrize("options", [{}, {"queue": "slow"}])
@@ -50,7 +124,9 @@ def test_the_printed_settings_keep_the_rate(define, settings, options):
     found = printed_settings()
     settings.TENANTFAIR = settings.TENANTFAIR | found["TENANTFAIR"]
     task = define(
-        options, task_routes=found["CELERY_TASK_ROUTES"], task_annotations=found["CELERY_TASK_ANNOTATIONS"]
+        options,
+        task_routes=found.get("CELERY_TASK_ROUTES"),
+        task_annotations=found.get("CELERY_TASK_ANNOTATIONS"),
     )
     with tenant("acme"):
         for _ in range(3):

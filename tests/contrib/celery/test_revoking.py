@@ -185,3 +185,35 @@ def test_a_revoke_waits_for_the_transaction_that_has_sent_the_task():
 
     run = runs.get(task_id)
     assert (run.task_path, run.state) == ("celery:shop.note", "cancelled")
+
+
+@pytest.mark.parametrize("first", ["waiting", "finished", "pruned"])
+def test_every_unfinished_call_with_the_id_is_revoked(first, announced):
+    note.apply_async([0], task_id="booking-7", countdown=None if first == "finished" else 600)
+    for number in (1, 2):
+        note.apply_async([number], task_id="booking-7", countdown=600)
+    for _ in range(2):
+        note.apply_async(["other"], task_id="booking-8", countdown=600)
+    drain()
+    if first == "pruned":
+        Run.objects.filter(pk=Run.objects.earliest("pk").pk).delete()
+    calls.clear()
+
+    app.control.revoke("booking-7")
+
+    drain(now=LATER)
+    assert [args for _, args, _ in calls] == [("other",)] * 2
+    assert sorted(args[0] for _, args, _ in announced) == ([0, 1, 2] if first == "waiting" else [1, 2])
+
+
+def test_a_running_call_that_shares_its_id_is_not_retried():
+    note.apply_async(task_id="shared", countdown=600)
+    again.apply_async(["a"], task_id="shared")
+    running = lease()
+    app.control.revoke("shared")
+    runs.finish([execute(running)])
+
+    drain(now=LATER)
+
+    tasks = Run.objects.filter(task_path__startswith="celery:shop.")
+    assert (calls, [run.status for run in tasks]) == ([("a", 0)], ["cancelled"] * 2)

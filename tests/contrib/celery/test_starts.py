@@ -122,6 +122,61 @@ def test_each_retry_of_celerys_may_begin_once(get, state):
     assert (result.state, calls) == (state, ["charge"] * 2)
 
 
+@pytest.fixture
+def retrying(monkeypatch):
+    """Give `charge` two retries, also for losses."""
+    monkeypatch.setattr(charge, "retry_on_worker_lost", True, raising=False)
+    monkeypatch.setattr(charge, "max_retries", 2)
+    monkeypatch.setattr(charge, "on_retry", lambda error, *_: calls.append(f"retry {type(error).__name__}"))
+
+
+@every_loss
+@pytest.mark.parametrize("acks_late", [False, True])
+def test_with_retry_on_worker_lost_a_loss_is_a_retry(lose, acks_late, retrying, monkeypatch):
+    monkeypatch.setattr(charge, "acks_late", acks_late)
+    result = charge.delay()
+    lose(begun())
+    work()
+    assert (result.state, runs.get(result.id).state) == ("RETRY", "scheduled")
+    work()
+    assert (result.state, calls) == ("SUCCESS", ["charge", "retry WorkerLostError", "charge"])
+
+
+def test_those_retries_end_at_max_retries_and_an_operator_renews_them(retrying):
+    result = charge.apply_async(link_error=errback.s())
+    for _ in range(2):
+        for _ in range(3):
+            LOSSES["a crash"](begun())
+            work()
+        assert calls == [*["charge", "retry WorkerLostError"] * 2, "charge", "WorkerLostError"]
+        calls.clear()
+        runs.retry(result.id)
+
+
+def test_an_exit_counts_as_such_a_loss(retrying):
+    result = charge.delay()
+    with patch("tenantfair.contrib.celery.tracer.call", side_effect=SystemExit):
+        runs.finish([execute(claimed())])
+    work()
+    assert (result.state, calls) == ("SUCCESS", ["retry WorkerLostError", "charge"])
+
+
+def test_a_task_that_had_ended_before_its_loss_is_not_retried(retrying):
+    result = chain(charge.s(), echo.si("next").set(countdown=60))()
+    runs.interrupt(stored.attempt().lease.run_id)
+    work()
+    work()
+    assert (result.state, calls) == ("SUCCESS", ["charge", ("acme", "next")])
+
+    calls.clear()
+    result = charge.delay()
+    fail_attempt(lease := begun(), TaskTimeout("late"), using="default", worker_id="w")
+    LOSSES["a dead worker"](lease)
+    work()
+    work()
+    assert (result.state, calls) == ("FAILURE", ["charge"])
+
+
 def test_a_failure_that_was_not_stored_is_not_taken_for_an_operators_retry():
     result = charge.delay()
     lease = begun()

@@ -40,6 +40,9 @@ class Noting(Task):
     def on_failure(self, exc, task_id, args, kwargs, einfo):
         note("failure", error=type(exc).__name__)
 
+    def on_retry(self, exc, task_id, args, kwargs, einfo):
+        note("retry", error=type(exc).__name__)
+
 
 def _loop():
     end = time.monotonic() + _HANG_SECONDS
@@ -64,6 +67,12 @@ def hang(how):
         ways[how]()
     except SoftTimeLimitExceeded:
         note("soft", how=how)
+
+
+@app.task(name="crash_once", bind=True, base=Noting, retry_on_worker_lost=True, default_retry_delay=0)
+def crash_once(self):
+    if not self.request.retries:
+        _segfault()
 
 
 @app.task(name="quiet")

@@ -103,6 +103,27 @@ def test_a_task_without_acks_late_that_crashes_fails_with_its_error_callback(sta
     assert [error.partition("(")[0] for (error,) in noted(stage, "errback", "error")] == ["WorkerLostError"]
 
 
+def test_by_default_a_crash_fails_no_other_task_and_can_be_retried(stage):
+    del stage.tenantfair["POOL"]
+    gate = stage.gate()
+    send(stage, f"charge.delay(0, '{gate}')", tenant="quiet")
+    stage.start_worker("--concurrency=2", "--reserve=0")
+    until(lambda: noted(stage, "held"), "the neighbour begins")
+    send(stage, "crash_once.delay()")
+    until(lambda: stage.statuses().get("completed"), "the task that crashed has completed")
+
+    gate.open()
+
+    stage.until_all("completed")
+    assert noted(stage, "retry", "error") == [("WorkerLostError",)]
+
+
+def test_many_processes_are_refused_without_a_chosen_pool(stage):
+    del stage.tenantfair["POOL"]
+    done = stage.manage("tenantfair_worker", "--batch", "--concurrency=21")
+    assert (done.returncode, 'Set TENANTFAIR["POOL"]' in done.stderr) == (78, True)
+
+
 def test_a_chord_behind_a_chain_goes_on_at_a_cap_of_one_after_a_kill(make_stage):
     stage = make_stage(POOL="threads", CELERY={"APP": APP}, DEFAULT_MAX_ACTIVE_RUNS=1, MAX_ATTEMPTS=3)
     members = "[member.si(number, kills_worker=number == 7) for number in range(20)]"

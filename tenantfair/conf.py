@@ -121,8 +121,10 @@ class Settings:
     retention: dict[str, float] = field(default_factory=dict, hash=False)
     # By name, the options of each enabled framework, which validates them itself. See `frameworks.py`.
     frameworks: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
-    # The keys whose value is "auto", and those of the pool that are not set.
-    automatic: frozenset[str] = _AUTOMATIC | _OF_POOL
+    # The keys whose value is "auto".
+    automatic: frozenset[str] = _AUTOMATIC
+    # Those keys of the pool that the project has left out.
+    unset: frozenset[str] = _OF_POOL
 
     @property
     def has_tenants(self) -> bool:
@@ -270,7 +272,7 @@ def _validated(raw: object) -> Settings:
         values = _WITHOUT_TENANTS | values
     if (aliases := values.get("databases")) and DEFAULT_DB_ALIAS not in aliases:
         values.setdefault("database", aliases[0])
-    settings = Settings(automatic=automatic | (_OF_POOL - raw.keys()), **values)
+    settings = Settings(automatic=automatic, unset=_OF_POOL.difference(raw), **values)
     _check_combination(settings)
     return settings
 

@@ -198,14 +198,14 @@ def default_pool() -> Pool:
 def default_concurrency(pool: Pool) -> int:
     """Return the concurrency of a worker with this pool, unless its options give one."""
     settings = get_settings()
-    is_default = pool == "processes" and "CONCURRENCY" in settings.automatic and _chooses_processes()
+    is_default = pool == "processes" and "CONCURRENCY" in settings.unset and _chooses_processes()
     return _DEFAULT_PROCESSES if is_default else settings.concurrency
 
 
 def require_chosen_pool(concurrency: int | None = None, workers: int = 1) -> None:
     """Raise `ConfigurationError` if a number that may be meant for threads would start many processes."""
     settings = get_settings()
-    if not _chooses_processes() or (concurrency is None and "CONCURRENCY" in settings.automatic):
+    if not _chooses_processes() or (concurrency is None and "CONCURRENCY" in settings.unset):
         return
     if (total := (concurrency or settings.concurrency) * workers) > _MOST_PROCESSES:
         raise ConfigurationError(
@@ -216,7 +216,7 @@ def require_chosen_pool(concurrency: int | None = None, workers: int = 1) -> Non
 
 def _chooses_processes() -> bool:
     settings = get_settings()
-    is_open = "POOL" in settings.automatic and not settings.event_loop
+    is_open = "POOL" in settings.unset and not settings.event_loop
     return is_open and any(framework.prefers_processes for framework in enabled().values())
 
 

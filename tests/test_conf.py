@@ -159,7 +159,7 @@ def test_a_mistake_gets_its_likely_remedy(values, message):
     assert message in str(caught.value)
 
 
-@given(key=st.sampled_from([field.name.upper() for field in fields(Settings)][:-2]), data=st.data())
+@given(key=st.sampled_from([field.name.upper() for field in fields(Settings)][:-3]), data=st.data())
 def test_a_key_with_two_wrong_letters_is_a_typo(key, data):
     for _ in range(2):
         at, removed = data.draw(st.integers(0, len(key))), data.draw(st.integers(0, 1))

@@ -13,7 +13,7 @@ REFERENCE = DOCS / "reference"
 SETTINGS = {
     field.name.upper(): field
     for field in fields(conf.Settings)
-    if field.name not in ("frameworks", "automatic")
+    if field.name not in ("frameworks", "automatic", "unset")
 }
 
 

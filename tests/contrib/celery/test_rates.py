@@ -54,17 +54,17 @@ def printed_settings(**existing):
 
 
 def route_mail(name, *args, **options):
-    return "mail" if name == "shop.mail" else None
+    return "mail" if name == "post.mail" else None
 
 
 @pytest.mark.parametrize("options", [{}, {"queue": "slow"}])
 @pytest.mark.parametrize(
     "routes",
     [
-        {"shop.mail": "mail", "shop.s*": {"queue": "bulk", "priority": 3}},
+        {"post.mail": "mail", "shop.s*": {"queue": "bulk", "priority": 3}},
         [route_mail],
         route_mail,
-        ([("shop.mail", "mail")],),
+        ([("post.mail", "mail")],),
     ],
 )
 @pytest.mark.parametrize("name", ["*", "shop.sync"])
@@ -80,16 +80,16 @@ def test_the_printed_settings_keep_the_projects_other_entries(define, settings, 
         options, task_routes=found["CELERY_TASK_ROUTES"], task_annotations=found["CELERY_TASK_ANNOTATIONS"]
     )
     assert (errors(), task.acks_late, ours["QUEUE_LIMITS"]["mail"]) == ([], True, {"cap": 2})
-    assert app.amqp.router.route({}, "shop.mail")["queue"].name == "mail"
+    assert app.amqp.router.route({}, "post.mail")["queue"].name == "mail"
     assert runs.get(task.delay().id).queue_name == "shop.sync"
     assert Run.objects.get().priority == (3 if isinstance(routes, dict) else 0)
 
 
 def test_routes_that_are_set_on_the_app_are_extended_there(define):
-    define({"rate_limit": "6/h"}, task_routes={"shop.mail": "mail"})
+    define({"rate_limit": "6/h"}, task_routes={"post.mail": "mail"})
 
     assert "CELERY_TASK_ROUTES" not in printed_settings()
-    assert app.conf.task_routes == {"shop.mail": "mail", "shop.sync": {"queue": "shop.sync"}}
+    assert app.conf.task_routes == {"post.mail": "mail", "shop.sync": {"queue": "shop.sync"}}
 
 
 @pytest.mark.parametrize(

@@ -38,4 +38,4 @@ def test_it_revokes_a_task_whose_transaction_commits_meanwhile():
     with acting_as("shop_web", "-- for bulk actions"):
         revoking._revoke_unsent(result.id, False, None)
     assert not Run.objects.filter(run_id=result.id).exists()
-    assert runs.get(result.id).state == "cancelled"
+    assert runs.get(result.id, tenant_id="east").state == "cancelled"

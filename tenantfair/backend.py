@@ -179,7 +179,7 @@ class TenantFairBackend(BaseTaskBackend):
         result = self._queued(task, list(args), dict(kwargs))
         _require_fit(task, len(result.args), tuple(result.kwargs))
         try:
-            tenant = self._tenant_of(task)
+            tenant = self._tenant_of(task, result.args, result.kwargs)
             run_id, enqueued_at, is_new = self._create(
                 NewRun(
                     task=task,
@@ -306,9 +306,13 @@ class TenantFairBackend(BaseTaskBackend):
         # Around `default_tenant()`, because subclasses override that.
         return unless_refused(self.default_tenant())
 
-    def _tenant_of(self, task: AnyTask) -> TenantKey | Tenantless:
+    def _tenant_of(self, task: AnyTask, args: list[Any], kwargs: dict[str, Any]) -> TenantKey | Tenantless:
         """Return the tenant of a new run. Raises `InvalidTask` if one is required and there is none."""
+        from tenantfair.runs.new import tenant_by_arguments
+
         tenant = getattr(task, "tenant", None)
+        if tenant is None:
+            tenant = tenant_by_arguments(task, args, kwargs)
         if tenant is None:
             tenant = self._unnamed_tenant()
         if tenant is not None and tenant != "":

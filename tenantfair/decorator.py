@@ -21,7 +21,7 @@ from django.conf import global_settings, settings
 
 from tenantfair import compat
 from tenantfair.core.task_options import OPTION_NAMES, Backoff, ExceptionTypes, Seconds, UniqueKey
-from tenantfair.tenant_task import TenantTask, changed
+from tenantfair.tenant_task import TenantFunction, TenantTask, changed
 
 if TYPE_CHECKING:
     from tenantfair.execution import RunContext
@@ -44,6 +44,7 @@ class TaskKeywords(TypedDict, total=False):
     priority: int
     queue_name: str
     backend: str
+    tenant: TenantFunction
     retry_limit: int | None
     retry_on: ExceptionTypes | None
     retry_backoff: Backoff | None
@@ -85,6 +86,7 @@ def task(*, takes_context: Literal[True], **keywords: Unpack[TaskKeywords]) -> _
 def task(function: Callable[..., Any] | None = None, /, **keywords: Any) -> Any:
     """Turn a function into a `django.tasks` task: `@task`, or `@task(retry_limit=5, timeout="1m")`.
 
+    `tenant` is a function that takes the task's arguments, and returns the tenant of its run or None.
     With `takes_context=True`, its first argument is `context`, a `RunContext`. Raises `InvalidTask` for an
     option that cannot work, and `InvalidTaskBackend` in a project without the setting `TASKS`.
     """
@@ -92,6 +94,8 @@ def task(function: Callable[..., Any] | None = None, /, **keywords: Any) -> Any:
         return partial(task, **keywords)
     # Django 6.0 passes no extra keywords on, and another backend's task class does not know ours.
     options = {name: keywords.pop(name) for name in OPTION_NAMES if name in keywords}
+    if callable(keywords.get("tenant")):
+        options["tenant"] = keywords.pop("tenant")
     if getattr(settings, "TASKS", None) is getattr(global_settings, "TASKS", None):
         raise compat.InvalidTaskBackend(
             "TASKS is not set, so Django would run each task inside enqueue(). Add to settings:"

@@ -21,6 +21,7 @@ TenantFairError
 ├── StaleVersion                compare-and-set lost; nothing changed
 ├── DoNotRetry                  raised by a task: its run fails without another attempt
 │   └── BatchPruned             a retried batch has lost members to pruning
+├── RetryAfter                  raised by a task: its attempt fails, and the next one waits as it says
 ├── TaskTimeout (TimeoutError)  an attempt exceeded its time limit
 ├── ProcessDied                 stored, never raised: the process of an isolated run ended without an outcome
 ├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
@@ -45,6 +46,7 @@ TenantFairError
 
 from __future__ import annotations
 
+from datetime import datetime, timedelta
 from typing import Any
 from uuid import UUID
 
@@ -71,6 +73,7 @@ __all__ = [
     "NotInitialized",
     "PartlyEnqueued",
     "ProcessDied",
+    "RetryAfter",
     "RunBusy",
     "RunExists",
     "RunExpired",
@@ -268,6 +271,14 @@ class StaleVersion(TenantFairError):
 
 class DoNotRetry(TenantFairError):
     """A task raises this to fail its run at once, whatever retries it has left."""
+
+
+class RetryAfter(TenantFairError):
+    """A task raises this to fail its attempt, and to be retried after a duration or at an aware time."""
+
+    def __init__(self, wait: datetime | timedelta | float | str) -> None:
+        super().__init__(wait)
+        self.wait = wait
 
 
 class TaskTimeout(TenantFairError, TimeoutError):

@@ -10,7 +10,20 @@ from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
 from functools import cache
-from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast
+from inspect import iscoroutinefunction
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Final,
+    ParamSpec,
+    Self,
+    TypeAlias,
+    TypedDict,
+    TypeVar,
+    Unpack,
+    cast,
+)
 
 from django.utils.module_loading import import_string
 
@@ -43,6 +56,8 @@ else:
     P, R = ParamSpec("P"), TypeVar("R")
 T = TypeVar("T", bound=AnyTask)
 
+TenantFunction: TypeAlias = Callable[..., TenantKey | Tenantless | None]
+
 # The options that `using()` sets for one call.
 CALL_OPTIONS: Final = ("timeout", "retry_limit", "expires", "unique_key", "serial_key")
 # The methods that people know from other queues.
@@ -66,6 +81,8 @@ class TenantTask(GenericTask[P, R]):
     """A task that may have a tenant and options. Neither counts when tasks are compared."""
 
     tenant: str | Tenantless | None = field(default=None, compare=False)
+    # What `@task(tenant=...)` was given, if that is a function of the task's arguments.
+    tenant_function: TenantFunction | None = field(default=None, repr=False)
     # Fields, because Django passes the extra keywords of `@task` to the constructor.
     retry_limit: int | None = field(default=None, repr=False)
     retry_on: ExceptionTypes | None = field(default=None, repr=False)
@@ -94,6 +111,12 @@ class TenantTask(GenericTask[P, R]):
         super().__post_init__()
 
     def _set_options(self) -> None:
+        function: object = self.tenant
+        if callable(function):
+            if iscoroutinefunction(function):
+                raise InvalidTask("tenant on a task is a synchronous function")
+            object.__setattr__(self, "tenant_function", function)
+            object.__setattr__(self, "tenant", None)
         given = {name: getattr(self, name) for name in self._option_names}
         object.__setattr__(self, "options", _validated(given))
         if self.options.debounce is not None and self.options.unique_key is None:
@@ -193,7 +216,9 @@ class TenantTask(GenericTask[P, R]):
             name: value
             for name, value in _arguments(self).items()
             if name not in ("func", "checks_arguments", "options_revision")
-            and not (name in (*OPTION_NAMES, "stores_timeout") and value is defined.get(name))
+            and not (
+                name in (*OPTION_NAMES, "stores_timeout", "tenant_function") and value is defined.get(name)
+            )
         }
         if revision_of(self) < revision_of(definition):  # with the definition's, it would count as a copy
             changes["options_revision"] = self.options_revision

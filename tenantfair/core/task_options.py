@@ -6,13 +6,14 @@ import inspect
 import sys
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field, fields
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from tenantfair.compat import AnyTask, Task
-from tenantfair.exceptions import DoNotRetry, InvalidRun
+from tenantfair.core import values
+from tenantfair.exceptions import DoNotRetry, InvalidRun, RetryAfter
 from tenantfair.quantities import is_integer, read_seconds, shown
 
 if sys.version_info >= (3, 14):
@@ -69,7 +70,7 @@ class TaskOptions:
             if self.retry_on is not None and isinstance(error, self.retry_on):
                 return error.subgroup(DoNotRetry) is None
             return all(map(self.allows_retry, error.exceptions))
-        return self.retry_on is None or isinstance(error, self.retry_on)
+        return self.retry_on is None or isinstance(error, (RetryAfter, *self.retry_on))
 
     def retry_delay(self, failures: int) -> timedelta | None:
         """Return the wait after the run's `failures`-th failure, or None for the default back-off.
@@ -82,6 +83,18 @@ class TaskOptions:
         if callable(backoff):
             return timedelta(seconds=_seconds(backoff(failures), "the result of retry_backoff"))
         return timedelta(seconds=min(backoff * 2 ** min(failures - 1, 40), max(backoff, _LONGEST_DOUBLING)))
+
+
+def asked_wait(error: BaseException) -> timedelta | None:
+    """Return the longest wait that a `RetryAfter` in `error` asks for. Raises `InvalidRun` for a bad one."""
+    if isinstance(error, BaseExceptionGroup):
+        return max((wait for wait in map(asked_wait, error.exceptions) if wait is not None), default=None)
+    if not isinstance(error, RetryAfter):
+        return None
+    wait = error.wait
+    if isinstance(wait, datetime):
+        wait = max(values.moment(wait, what="RetryAfter's time") - datetime.now(UTC), timedelta(0))
+    return timedelta(seconds=_seconds(wait, "RetryAfter's wait"))
 
 
 OPTION_NAMES: Final = tuple(each.name for each in fields(TaskOptions))

@@ -28,9 +28,9 @@ from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
-from tenantfair.core.task_options import options_of, require_arguments_fit
+from tenantfair.core.task_options import asked_wait, options_of, require_arguments_fit
 from tenantfair.db.transactions import all_kept_usable
-from tenantfair.exceptions import InvalidPayload, SchemaNotReady, TaskTimeout
+from tenantfair.exceptions import InvalidPayload, RetryAfter, SchemaNotReady, TaskTimeout
 from tenantfair.execution import large_payloads
 from tenantfair.execution.context import (
     Attempt,
@@ -414,7 +414,9 @@ class _Execution:
         """Count one failure, which may be the run's last; call it while `error` is being handled."""
         if self.attempt.is_excused(error):
             return Released(self.attempt.lease, started=False, interrupted=True)
-        if not options_of(self.task).allows_retry(error):
+        # Another framework decides on its own retries.
+        is_foreign = isinstance(error, RetryAfter) and frameworks.is_foreign(self.attempt.lease.task_path)
+        if is_foreign or not options_of(self.task).allows_retry(error):
             return self._fail(error)
         return self._count_failure(error)
 
@@ -426,7 +428,7 @@ class _Execution:
             self._finish_failed(safe_error, record)
             return Retry(lease, record, None)
         retry = Retry(
-            lease, record, self._retry_delay(), backoff=self.attempt.monitor.backoff(lease.failures)
+            lease, record, self._retry_delay(error), backoff=self.attempt.monitor.backoff(lease.failures)
         )
         self._log_retry(retry, safe_error)
         return retry
@@ -440,17 +442,18 @@ class _Execution:
         facts = about("attempt_failed", lease, self.worker_id) | end_facts(lease, seconds)
         log_safely(logger, logging.WARNING, message, *arguments, exc_info=safe_error, extra=facts)
 
-    def _retry_delay(self) -> timedelta | None:
-        """Return the wait that the task's `retry_backoff` asks for; None, the default, if that fails."""
+    def _retry_delay(self, failure: BaseException) -> timedelta | None:
+        """Return the wait of a `RetryAfter`, or else of `retry_backoff`; None if that fails."""
         lease = self.attempt.lease
         try:
-            return options_of(self.task).retry_delay(lease.failures + 1)
+            asked = asked_wait(failure)
+            return options_of(self.task).retry_delay(lease.failures + 1) if asked is None else asked
         except Exception as error:
             hooks.count_error()
             log_safely(
                 logger,
                 logging.ERROR,
-                "Run %s: retry_backoff failed, so the default back-off applies",
+                "Run %s: RetryAfter or retry_backoff failed, so the default back-off applies",
                 lease.run_id,
                 exc_info=errors.bounded(error),
                 extra=about("backoff_failed", lease, self.worker_id),

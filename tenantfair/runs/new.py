@@ -14,7 +14,7 @@ from uuid import UUID
 
 from tenantfair import databases, frameworks
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, Task, task_backends
-from tenantfair.conf import WITHOUT_TENANT, Settings
+from tenantfair.conf import WITHOUT_TENANT, Settings, get_settings
 from tenantfair.core import payloads, simulated_time, values
 from tenantfair.core.task_options import (
     MAX_RETRY_LIMIT,
@@ -40,9 +40,11 @@ from tenantfair.tenants import (
     TenantKey,
     Tenantless,
     current_tenant,
+    is_in_tenant_block,
     is_tenantless_task,
     run_scope,
     tenant_text,
+    unless_refused,
     validate_tenant,
 )
 
@@ -191,8 +193,13 @@ class Preparation:
         self._at_once: set[bool] = set()
         self._databases: dict[tuple[str | None, str | None], Database] = {}
 
-    def columns(self, new: NewRun, tick: datetime | None = None) -> Columns:
-        """Return the row for `new`. Raises `InvalidRun`, `InvalidTenant` or `InvalidPayload`."""
+    def columns(
+        self, new: NewRun, tick: datetime | None = None, *, otherwise: TenantKey | Tenantless | None = None
+    ) -> Columns:
+        """Return the row for `new`. Raises `InvalidRun`, `InvalidTenant` or `InvalidPayload`.
+
+        `otherwise` takes the place of the current tenant.
+        """
         defaults = self._tasks.get(id(new.task)) or self._defaults(new.task)
         task, path, queue, backend, limit, priority, _, options, on_end, timeout = defaults
         after = task.run_after if new.run_after is None else new.run_after
@@ -227,12 +234,17 @@ class Preparation:
                 raise InvalidRun(
                     "a run with a serial_key cannot have run_after: all later runs would wait too"
                 )
+        tenant = new.tenant_id
+        if tenant is None and (tenant := getattr(task, "tenant", None)) is None:
+            if getattr(task, "tenant_function", None):
+                tenant = tenant_by_arguments(task, json.loads(args), json.loads(kwargs))
+            tenant = otherwise if tenant is None else tenant
         expiry = _expiry(expires, due)
         if due[1] is not None or expiry[1] is not None:
             due, expiry = simulated_time.counted(due), simulated_time.counted(expiry)
         return Columns(
             new_run_id() if new.run_id is None else values.run_id(new.run_id),
-            self.tenant(new.tenant_id, task),
+            self.tenant(tenant, task),
             path,
             args,
             kwargs,
@@ -347,6 +359,18 @@ class Preparation:
         if size > self._settings.max_payload_bytes:
             raise payloads.too_large("args and kwargs have", self._settings.max_payload_bytes, size)
         return encoded
+
+
+def tenant_by_arguments(
+    task: AnyTask, args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> TenantKey | Tenantless | None:
+    """Return what the task's tenant function answers. A `tenant()` block wins, so it is not asked there."""
+    function = getattr(task, "tenant_function", None)
+    if function is None or is_in_tenant_block() or not get_settings().has_tenants:
+        return None
+    _require_fit(function, len(args), kwargs, "the task's tenant function")
+    tenant = unless_refused(function(*args, **kwargs))
+    return tenant if tenant is None or tenant is TENANTLESS else validate_tenant(tenant)
 
 
 def _on_end(task: AnyTask) -> str:

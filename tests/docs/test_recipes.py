@@ -225,6 +225,15 @@ def test_a_refused_run_waits_keeps_its_place_and_gives_up(summaries, header, sec
     assert len(drain(now="2m")) == 10
 
 
+@pytest.mark.parametrize(("header", "seconds"), [("5", 5), ("Fri, 01 Jan 2100 00:00:00 GMT", 30)])
+def test_a_refused_run_is_retried_when_the_service_says(summaries, header, seconds):
+    recipe = sys.modules["shop.translations"]
+    recipe.call_service = Mock(return_value=Mock(status_code=429, headers={"Retry-After": header}))
+    recipe.translate.using(tenant="acme").enqueue("text")
+
+    assert [outcome.wait() for outcome in drain()] == [timedelta(seconds=seconds)]
+
+
 def test_a_request_above_the_largest_takes_no_tokens(recipes, django_assert_num_queries):
     with django_assert_num_queries(0), pytest.raises(DoNotRetry):
         sys.modules["shop.tokens"].wait_for_tokens(10_001)

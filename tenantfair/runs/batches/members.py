@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Final
 from uuid import UUID
@@ -13,7 +13,7 @@ from tenantfair.conf import get_settings
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidRun
 from tenantfair.runs.new import Columns, NewRun, Preparation, run_defaults
-from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless
+from tenantfair.tenants import TENANTLESS
 
 # The insertion of a stage takes these from the batch.
 _OF_THE_BATCH: Final = ("tenant_id", "batch_id", "batch_stage")
@@ -36,7 +36,7 @@ class Members:
         tenant = self.tenant_id if get_settings().has_tenants else None
         rows = []
         for new in runs:
-            row = preparation.columns(with_tenant(new, tenant or TENANTLESS))
+            row = preparation.columns(as_member(new), otherwise=tenant or TENANTLESS)
             if row.tenant_id != tenant:
                 raise InvalidRun("all runs of a batch belong to one tenant")
             if row.unique_key is not None or row.debounce_key is not None:
@@ -61,12 +61,10 @@ class Members:
         return {row.run_id for new, row in zip(runs, rows, strict=True) if new.run_id is not None}
 
 
-def with_tenant(new: NewRun, tenant_id: TenantKey | Tenantless | None) -> NewRun:
-    """Return `new`, for `tenant_id` unless it or its task names a tenant."""
+def as_member(new: object) -> NewRun:
+    """Return `new`. Raises `InvalidRun` unless it is a `NewRun`."""
     if not isinstance(new, NewRun):
         raise InvalidRun(f"a run of a batch is a NewRun, not {type(new).__name__}")
-    if new.tenant_id is None and getattr(new.task, "tenant", None) is None:
-        return replace(new, tenant_id=tenant_id)
     return new
 
 

@@ -20,7 +20,7 @@ from tenantfair.db import sqlstates
 from tenantfair.exceptions import BacklogFull, DatabasesUnavailable, InvalidPayload, InvalidRun, RunExists
 from tenantfair.models import Batch
 from tenantfair.run_ids import new_run_id
-from tenantfair.runs.batches.members import Members, backend_database, stored, with_tenant
+from tenantfair.runs.batches.members import Members, as_member, backend_database, stored
 from tenantfair.runs.batches.reading import valid_id
 from tenantfair.runs.enqueuing.creating import insert_members
 from tenantfair.runs.new import NewRun, Preparation
@@ -110,7 +110,7 @@ def _members_of(
     """Choose the batch's tenant and database, by its first run if it has one."""
     preparation = Preparation()
     if tenant_id is None and first is not None:
-        tenant = preparation.columns(with_tenant(first, None)).tenant_id
+        tenant = preparation.columns(as_member(first)).tenant_id
     else:
         tenant = preparation.tenant(tenant_id)
     database = databases.of_tenant(tenant, using or (backend_database(first) if first else None))

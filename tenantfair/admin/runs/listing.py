@@ -139,10 +139,7 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     if state == UNSUCCESSFUL or (state in {"failed", "poisoned"} and _needs_failure_index(filters)):
         failed = _failures(queryset, filters)
         note = _("The latest failure first.")
-        # A partial index has no statistics for its expression. So PostgreSQL expects few runs in any period,
-        # and would sort all failures of that period to find the latest of one tenant or task.
-        with without_sorts(queryset.db):
-            return _scan(queryset, failed, filters, FAILED_AT.desc(), note, continues_by="time")
+        return _scan(queryset, failed, filters, FAILED_AT.desc(), note, continues_by="time")
     if not state:
         return _of_any_state(queryset, filters)
     rows = _source(queryset, state, filters)
@@ -209,9 +206,7 @@ def _of_any_state(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
     sources = [*newest, *_failures(queryset, filters)]
     # With only a tenant every entry matches, so no source is read further than the pages reach.
     window = counts.DEPTH + 1 if filters.conditions().keys() == {SCOPE} else WINDOW
-    # With statistics from before a burst of failures, PostgreSQL would sort them all.
-    with without_sorts(queryset.db):
-        return _scan(queryset, sources, filters, F("id").desc(), window=window)
+    return _scan(queryset, sources, filters, F("id").desc(), window=window)
 
 
 def _scan(
@@ -239,7 +234,10 @@ def _scan(
     sort_keys: dict[int, Any] = {}
     unsearched = set()
     has_misses = False
-    for pk, number, is_match, is_large, key in first.union(*others, all=True) if others else first:
+    # PostgreSQL expects few failures after a burst of them, and in any period. It would sort them all.
+    with without_sorts(queryset.db):
+        entries = list(first.union(*others, all=True) if others else first)
+    for pk, number, is_match, is_large, key in entries:
         seen[number] += 1
         has_misses |= not is_match
         if is_large and not is_match:

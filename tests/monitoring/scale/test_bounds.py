@@ -6,6 +6,7 @@ import json
 import tracemalloc
 from collections.abc import Callable, Iterator
 from datetime import timedelta
+from functools import partial
 from io import StringIO
 from typing import Any
 
@@ -101,7 +102,8 @@ def test_no_page_sorts_a_burst_of_failures_that_the_statistics_lack(monkeypatch)
 
     assert rows_read(lambda: page_of(client.get(OVERVIEW_URL))) < BACKLOG // 2
     monkeypatch.setattr("tenantfair.admin.runs.listing.WINDOW", 50)
-    assert rows_read(lambda: page_of(client.get(runs_url("?q=absent")))) < BACKLOG // 2
+    for query in ("?q=absent", "?q=absent&state=failed", "?q=absent&state=failed&scope=globex"):
+        assert rows_read(partial(client.get, runs_url(query))) < BACKLOG // 2, query
 
 
 @without_autovacuum()

@@ -6,14 +6,16 @@ no later than that. As in a claim, either counts for the turn of the tenant that
 
 # The ids of the runs whose wake-up is lost.
 LOST = """
-WITH tenant AS (
+WITH slot AS (
+    SELECT scope_key, queue_name::text FROM tenantfair_run WHERE tenant_admitted_at IS NOT NULL
+    UNION ALL
+    SELECT scope_key, queue_name FROM tenantfair_handover WHERE queue_name IS NOT NULL
+),
+tenant AS (
     SELECT
         part.*,
         coalesce(part.group_key, part.scope_key) AS turn,
-        (
-            SELECT count(*) FROM tenantfair_run
-            WHERE scope_key = part.scope_key AND tenant_admitted_at IS NOT NULL
-        ) AS admitted
+        (SELECT count(*) FROM slot WHERE scope_key = part.scope_key) AS admitted
     FROM tenantfair_partition AS part
 ),
 work AS (
@@ -33,9 +35,7 @@ work AS (
             WHEN policy.queue_caps ? run.queue_name AND (
                 (policy.queue_caps || coalesce(own.queue_caps, '{}')) ->> run.queue_name
             )::integer <= (
-                SELECT count(*) FROM tenantfair_run
-                WHERE (scope_key, queue_name) = (run.scope_key, run.queue_name)
-                    AND tenant_admitted_at IS NOT NULL
+                SELECT count(*) FROM slot WHERE (scope_key, queue_name) = (run.scope_key, run.queue_name)
             ) THEN NULL
             ELSE greatest(
                 run.wake_at,

@@ -166,6 +166,17 @@ def cancels(name: str, *, row: bool = False) -> Operation:
     return Operation("cancel", lambda: Told(runs.cancel(run_id(name)).state), row=row)
 
 
+def cancels_and_stops(name: str) -> Operation:
+    """A cancel, and then the outcome that frees the run's place."""
+
+    def work() -> Told:
+        state = runs.cancel(run_id(name)).state
+        runs.settle([OUTCOMES["completed"](lease(name))])
+        return Told(state)
+
+    return Operation("cancel and stop", work)
+
+
 def interrupts(name: str, *, row: bool = False) -> Operation:
     return Operation("interrupt", lambda: Told(runs.interrupt(run_id(name)).state), row=row)
 

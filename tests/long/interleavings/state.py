@@ -106,6 +106,7 @@ class State:
                 for table in ("run", "schedule", "partition", "policy", "pending")
             ),
             *(f"DELETE FROM tenantfair_{table}" for table in ("nudge", "alarm", "cursor", "roster")),
+            "DELETE FROM tenantfair_handover",
             "INSERT INTO tenantfair_policy (id, admission_mode, max_active, configured_max_active,"
             " policy_version, initialized_at, scan_ring_position)"
             f" VALUES (1, 'tenant_fair', {self.cap}, {self.cap}, 1, now(), {self.cursor})",

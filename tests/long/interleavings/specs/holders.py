@@ -95,8 +95,8 @@ def _cases() -> Iterator[Case]:
         "cancel, holder",
         State(HALF),
         {"A": claims(), "B": cancels("r1", row=True)},
-        of("nothing | cancelled | r1 cancelled, r2 queued", "r2 | cancelled | r1 cancelled, r2 claimed@A"),
-        freed,
+        # The task has not stopped, so its place keeps the slot.
+        of("nothing | cancelled | r1 cancelled, r2 queued"),
     )
     yield Case(
         "cancel, interrupt",

@@ -10,9 +10,9 @@ site_0_3_0.MANAGE = site_0_3_0.MANAGE.replace(site_0_9_1.__name__, __name__)
 
 
 def populate():
-    """Also leave a run with a time limit of its own, whose tenant has a cap in its queue."""
+    """Also leave a run with a time limit of its own, whose tenant has its own cap in a queue."""
     sent = site_0_9_1.populate()
-    policy.configure("planned", queue_caps={"default": 1})
+    policy.configure("planned", queue_caps={"mail": 1})
     convert.using(tenant="planned", timeout="1h").enqueue()
     return sent
 

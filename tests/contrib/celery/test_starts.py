@@ -1,6 +1,7 @@
 """Without `acks_late`, a task that has begun never starts again by itself. One that had not begun does."""
 
 import os
+import threading
 from contextlib import contextmanager
 from unittest.mock import patch
 
@@ -329,3 +330,33 @@ def test_the_mark_does_not_wait_for_a_backends_transaction(settings):
     result = look.delay()
     Worker(until_idle=True).run()
     assert result.result[0] is True
+
+
+@app.task(name="outlast the drain")
+def outlast():
+    worker, has_begun, is_given_back = calls
+    has_begun.wait(60)
+    worker.stop()
+    while not is_given_back.wait(0.01):
+        pass
+
+
+@app.task(name="loop", acks_late=True)
+def loop():
+    calls[1].set()
+    while not calls[2].wait(0.01):
+        pass
+
+
+def test_a_drain_timeout_spares_a_task_that_cannot_start_again(settings):
+    settings.TENANTFAIR = settings.TENANTFAIR | {"DEFAULT_MAX_ACTIVE_RUNS": 2}
+    is_given_back = threading.Event()
+    worker = Worker(concurrency=2, reserve=0, drain_timeout=0, on_event=lambda *_, **__: is_given_back.set())
+    calls.extend([worker, threading.Event(), is_given_back])
+    spared, repeatable = outlast.delay(), loop.delay()
+
+    code = worker.run()
+    worker._close(5)  # after 75, a worker leaves its threads to the end of its process
+
+    assert code == 75
+    assert (spared.state, runs.get(repeatable.id).state in ("ready", "queued")) == ("SUCCESS", True)

@@ -293,4 +293,12 @@ MUTANTS = (
         PythonFunction("tenantfair.contrib.celery.starts.note_first", "may_repeat(task)", "True"),
         "contrib/celery/test_starts.py::test_a_task_that_has_begun_fails_until_an_operator_retries_it",
     ),
+    Mutant(
+        "celery-is-awaited",
+        "No end of a worker cuts off a task that cannot start again.",
+        PythonFunction(
+            "tenantfair.worker.services.timeouts.Timeouts.to_finish", "held not in stuck", "False"
+        ),
+        "contrib/celery/test_starts.py::test_a_drain_timeout_spares_a_task_that_cannot_start_again",
+    ),
 )

@@ -43,7 +43,7 @@ async def blocking(password):
     send_mail(password)
 
 
-@app.task(name="mail")
+@app.task(name="mail", acks_late=True)
 def mail(password):
     send_mail(password)
 

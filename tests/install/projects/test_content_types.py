@@ -65,7 +65,7 @@ FILES = {
 
         @task
         def thread():
-            started = Thread(target=look)
+            started = Thread(target=schema_context(current_tenant())(look))
             started.start()
             started.join()
 

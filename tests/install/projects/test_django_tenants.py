@@ -129,7 +129,7 @@ FILES = {
             with tenant("globex"):
                 made.append(where.enqueue())
             made.append(where.enqueue())
-            return [runs.get(result.id).tenant_id for result in made]
+            return [runs.get(result.id, tenant_id=runs.ALL_TENANTS).tenant_id for result in made]
 
         @task
         def fan_out():
@@ -178,7 +178,12 @@ FILES = {
         @task
         def plain():
             seen = [POOL.submit(where.call).result()]
-            thread = Thread(target=lambda: seen.append(where.call()))
+            def look_or_fail():
+                try:
+                    seen.append(where.call())
+                except Exception as error:
+                    seen.append(type(error).__name__)
+            thread = Thread(target=look_or_fail)
             thread.start()
             thread.join()
             return seen
@@ -442,8 +447,8 @@ def test_the_schema_follows_a_task_into_the_jobs_of_a_thread_pool(project):
     }
 
 
-def test_a_plain_thread_inherits_the_schema_and_the_thread_of_a_pool_never(project):
-    assert project.evaluate("in_plain_threads") == [["acme", "globex"], "public"]
+def test_no_thread_keeps_the_schema_of_the_task_that_started_it(project):
+    assert project.evaluate("in_plain_threads") == [["InvalidTenant"] * 2, "public"]
 
 
 def test_coroutines_that_share_one_connection_stay_in_their_schemas(project):

@@ -40,7 +40,13 @@ def test_it_takes_djangos_keywords_and_the_options():
 
 
 def test_every_option_is_typed():
-    assert TaskKeywords.__annotations__.keys() == {*OPTION_NAMES, "priority", "queue_name", "backend"}
+    assert TaskKeywords.__annotations__.keys() == {
+        *OPTION_NAMES,
+        "priority",
+        "queue_name",
+        "backend",
+        "tenant",
+    }
 
 
 def test_a_wrong_keyword_is_refused():

@@ -11,7 +11,7 @@ import pytest
 from tests.long.processes.stage import ROOT, Stage, until
 
 TRIGGERS = "SELECT count(*) AS n FROM pg_trigger WHERE starts_with(tgname, 'tenantfair_certify_')"
-ALL_TRIGGERS = 13
+ALL_TRIGGERS = 15
 
 
 @pytest.fixture

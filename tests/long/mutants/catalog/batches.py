@@ -14,7 +14,9 @@ MUTANTS = (
     Mutant(
         "batch-reports-once",
         "on_failure is inserted at most once.",
-        SqlFunction("tenantfair_advance_batch", "v_batch.reported_at IS NULL", "true"),
+        SqlFunction(
+            "tenantfair_advance_batch", "IF v_has_failed AND v_batch.reported_at IS NULL", "IF v_has_failed"
+        ),
         f"{FLOW}test_a_member_that_fails_and_is_retried_gives_on_failure_once_and_then_the_next_stage_once",
     ),
     Mutant(

@@ -27,7 +27,7 @@ MUTANTS = (
     Mutant(
         "end-order",
         "The ends of a run are told in order.",
-        SqlFunction("tenantfair_run_ended", "NEW.run_id::text", "v_run_id::text"),
+        SqlFunction("tenantfair_run_ended", "tenantfair_end_key(NEW.run_id", "tenantfair_end_key(v_run_id"),
         f"{ENDS}test_the_ends_of_a_retried_run_are_told_in_order_even_if_the_first_needs_a_retry",
     ),
     Mutant(

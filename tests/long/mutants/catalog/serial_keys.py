@@ -22,7 +22,7 @@ MUTANTS = (
     Mutant(
         "serial-cancelled",
         "A cancelled run that executes keeps its key.",
-        SqlFunction("tenantfair_pass_keys", "not_before > c_now", "false"),
+        SqlFunction("tenantfair_pass_keys", "serial_key = v_key AND not_before > c_now", "false"),
         f"{KEYS}test_a_cancelled_run_keeps_its_key_until_its_task_has_stopped",
     ),
     Mutant(
@@ -62,7 +62,11 @@ MUTANTS = (
     Mutant(
         "serial-interrupted",
         "An interrupted attempt keeps its key.",
-        SqlFunction("tenantfair_serial_run_changed", "OR NEW.finished_at IS NULL OR", "OR"),
+        SqlFunction(
+            "tenantfair_serial_run_changed",
+            "AND TG_OP = 'UPDATE'::text AND NEW.finished_at IS NULL",
+            "AND false",
+        ),
         f"{KEYS}test_an_interrupted_attempt_keeps_its_key_until_it_has_stopped",
     ),
     Mutant(

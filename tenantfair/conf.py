@@ -114,6 +114,7 @@ class Settings:
     default_burst: int | None = None
     default_max_backlog: int | None = None
     queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
+    queue_rates: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
     queue_limits: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
     queue_turns: tuple[str, ...] = ()
     # As configured: `tenantfair.periodic` validates each entry by itself, so that a bad one stops no other.
@@ -233,6 +234,17 @@ def stored_queue_limit(cap: object = None, rate: object = None, burst: object = 
     return {name: value for name, value in limit.items() if value is not None}
 
 
+def stored_queue_rate(value: object) -> dict[str, Any]:
+    """Return a rate, or a dictionary with a rate and a burst, as it is stored. Raises `InvalidOption`."""
+    given = value if isinstance(value, Mapping) else {"rate": value}
+    if unknown := unknown_keys(given, ("rate", "burst")):
+        raise InvalidOption("queue_rates", unknown)
+    if (burst := given.get("burst")) is not None and not is_integer(burst, 1, MAX_BURST):
+        raise InvalidOption("burst", f"a burst is an integer in 1..{MAX_BURST}, not {shown(burst)}")
+    stored = {"burst": burst and int(burst), **rate_columns(given.get("rate"))}
+    return {name: part for name, part in stored.items() if part is not None}
+
+
 @cache
 def installed_frameworks() -> dict[str, EntryPoint]:
     """Return the entry points of other task frameworks, by name."""
@@ -284,7 +296,8 @@ def _check_combination(settings: Settings) -> None:
             raise ConfigurationError(
                 f"{SETTING}['ENGINE']: FIFO knows no tenants, so TENANT_MODE 'required' needs 'tenant_fair'"
             )
-        for key in ("SHARE", "DEFAULT_RATE", "DEFAULT_BURST", "QUEUE_CAPS", "QUEUE_LIMITS", "QUEUE_TURNS"):
+        queues = ("QUEUE_CAPS", "QUEUE_RATES", "QUEUE_LIMITS", "QUEUE_TURNS")
+        for key in ("SHARE", "DEFAULT_RATE", "DEFAULT_BURST", *queues):
             if getattr(settings, key.lower()) not in (None, {}, (), "starts"):
                 raise ConfigurationError(
                     f"{SETTING}[{key!r}] has no effect with the FIFO engine. Remove it, or {LEAVE_FIFO}"
@@ -419,6 +432,20 @@ def _queue_caps(key: str, value: object) -> dict[str, int]:
     return dict(value)
 
 
+def _queue_rates(key: str, value: object) -> dict[str, dict[str, Any]]:
+    if not isinstance(value, Mapping) or not all(map(is_queue_name, value)):
+        wanted = 'a dictionary of queue names and rates, such as {"sync": "60/m"}'
+        raise _refused(key, wanted, value, "convert it with json.loads()")
+    rates = {}
+    for queue, rate in value.items():
+        try:
+            rates[queue] = stored_queue_rate(rate)
+            parse_rate(rates[queue].get("rate"))  # only an override may leave it out
+        except InvalidOption as error:
+            raise ConfigurationError(f"{SETTING}[{key!r}][{queue!r}]: {error}") from None
+    return rates
+
+
 def _queue_limits(key: str, value: object) -> dict[str, dict[str, Any]]:
     if not isinstance(value, Mapping) or not all(
         is_queue_name(queue) and isinstance(limit, Mapping) for queue, limit in value.items()
@@ -511,6 +538,7 @@ _RULES: Final[dict[str, Callable[[str, object], Any]]] = {
     "DEFAULT_BURST": partial(_integer, 1, MAX_BURST),
     "DEFAULT_MAX_BACKLOG": partial(_integer, 1, MAX_CAP),
     "QUEUE_CAPS": _queue_caps,
+    "QUEUE_RATES": _queue_rates,
     "QUEUE_LIMITS": _queue_limits,
     "QUEUE_TURNS": _queue_turns,
     "CONCURRENCY": partial(_integer, 1, 1000),

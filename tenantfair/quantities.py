@@ -7,9 +7,10 @@ a duration raises `ValueError`, which the caller converts.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 from datetime import timedelta
-from typing import Final, NamedTuple, TypeGuard
+from typing import Any, Final, NamedTuple, TypeGuard
 
 from django.utils import dateparse
 
@@ -176,3 +177,11 @@ def rate_columns(value: object) -> dict[str, str | int | None]:
     """Return the two columns that store a rate; None clears both."""
     text, micros = (None, None) if value is None else parse_rate(value)
     return {"rate": text, "rate_micros": micros}
+
+
+def written_rates(stored: Mapping[str, Mapping[str, Any]] | None) -> dict[str, dict[str, Any]]:
+    """Return stored rates by queue as a user writes them, without their microseconds."""
+    return {
+        queue: {name: rate[name] for name in ("rate", "burst") if name in rate}
+        for queue, rate in (stored or {}).items()
+    }

@@ -158,6 +158,8 @@ def test_a_removal_deletes_the_periodic_rows_that_enqueue_from_another_database(
     for tenant in ("emca", "eve"):
         PeriodicTask.objects.create(tenant=tenant, name="daily", task=ECHO, cron="0 6 * * *")
     PeriodicTask.objects.using(east).create(tenant="acme", name="daily", task=ECHO, cron="0 6 * * *")
+    # A new tenant's pause would open a second connection, which a test may not do for this alias.
+    Partition.objects.using(east).bulk_create([Partition(scope_key="acme")])
 
     assert runs.remove_tenant("emca", dry_run=True) == runs.RemovalResult(periodic_tasks=1)
     assert runs.remove_tenant("emca") == runs.RemovalResult(removed=True, periodic_tasks=1)

@@ -62,6 +62,7 @@ _NAMING: Final = (
     "paused_queues",
     "paused_tasks",
     "queue_caps",
+    "queue_rates",
     "queue_limits",
     "queue_pause_ends",
 )
@@ -238,7 +239,7 @@ def _value(name: str, value: object) -> str:
         # Its keys are queues, or the parts of one queue's limit.
         form = "{} ({})" if isinstance(next(iter(value.values())), dict) else "{} {}"
         keys = value if name != "limit" else _shown(value)
-        inner = "limit" if name == "queue_limits" else name
+        inner = "limit" if name in {"queue_limits", "queue_rates"} else name
         return ", ".join(form.format(printable(key), _value(inner, value[key])) for key in keys)
     is_time = name in {"paused_until", "queue_pause_ends", "since", "until", "before"}
     return exact_time(at) if is_time and (at := parse_datetime(str(value))) else printable(str(value))

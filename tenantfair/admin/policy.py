@@ -41,6 +41,7 @@ FROM_SETTINGS: Final = (
     "rate",
     "burst",
     "queue_caps",
+    "queue_rates",
     "lease_seconds",
     "lease_recovery",
     "max_attempts",

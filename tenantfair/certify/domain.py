@@ -13,7 +13,18 @@ from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from itertools import count
 
-from tenantfair.certify.record import NEVER, Change, Claim, Grant, Nudges, Options, Policy, Position, Runs
+from tenantfair.certify.record import (
+    NEVER,
+    Change,
+    Claim,
+    Grant,
+    Nudges,
+    Options,
+    Policy,
+    Position,
+    Runs,
+    microseconds,
+)
 from tenantfair.certify.verdict import Peak, Rule, Verdict
 
 
@@ -169,6 +180,13 @@ class Domain:
         default = self.policy.queue_caps.get(queue)
         return default and (tenant.options.queue_caps or {}).get(queue, default)
 
+    def queue_rate(self, tenant: Tenant, queue: str) -> tuple[int, int] | None:
+        """Return the microseconds between the tenant's tokens in a queue and its burst, if it has a rate."""
+        if (default := self.policy.queue_rates.get(queue)) is None:
+            return None
+        rate = {**default, **(tenant.options.queue_rates or {}).get(queue, {})}
+        return rate["rate_micros"], rate.get("burst", 1)
+
     def micros(self, tenant: Tenant) -> int | None:
         """Return the microseconds between two of the tenant's tokens, or None if it has no rate."""
         return tenant.options.micros or self.policy.micros
@@ -224,6 +242,8 @@ class Domain:
                 yield times.first + (lease if state == "claimed" else 0)
             elif tenant.admitted(queue) < (self.queue_cap(tenant, queue) or NEVER):
                 admits_at = _admits_at(self.cap(tenant), [tenant], self.micros(tenant), tenant.options.bucket)
+                if rate := self.queue_rate(tenant, queue):
+                    admits_at = max(admits_at, _queue_bucket(tenant.options, queue) + rate[0])
                 yield max(times.first, admits_at, group_admits_at)
 
     def _configure(self, options: Options) -> set[str]:
@@ -252,6 +272,10 @@ def _admits_at(cap: int | None, tenants: Iterable[Tenant], micros: int | None, b
     if cap is not None and sum(tenant.admitted() for tenant in tenants) >= cap:
         return NEVER
     return bucket + micros if micros else -NEVER
+
+
+def _queue_bucket(options: Options, queue: str) -> int:
+    return microseconds((options.queue_buckets or {}).get(queue))
 
 
 def check_limits(
@@ -285,6 +309,9 @@ def check_limits(
             verdict.broken(Rule.PAUSE, f"{runs} runs", scope)
         if admitted and (cap := domain.queue_cap(tenant, queue)):
             _check_cap(tenant.admitted(queue), cap, " in one queue", scope, verdict)
+        if admitted > late and (rate := domain.queue_rate(tenant, queue)):
+            buckets = _queue_bucket(before[scope], queue), _queue_bucket(tenant.options, queue)
+            _check_rate(admitted - late, rate, buckets, claim, scope, verdict)
 
     for scope, admitted in own.items():
         tenant = domain[scope]
@@ -305,11 +332,20 @@ def check_limits(
         tenant = domain[scope]
         if admitted and (micros := domain.micros(tenant)):
             burst = tenant.options.burst or domain.policy.burst or 1
-            empty_at = max(before[scope].bucket, claim.now - burst * micros)
-            if (tokens := (claim.now - empty_at) // micros) < admitted:
-                verdict.broken(Rule.RATE, f"{admitted} admitted with {max(tokens, 0)} tokens", scope)
-            elif tenant.options.bucket != empty_at + admitted * micros:
-                verdict.broken(Rule.RATE, f"the bucket was not charged for {admitted} admitted", scope)
+            buckets = before[scope].bucket, tenant.options.bucket
+            _check_rate(admitted, (micros, burst), buckets, claim, scope, verdict)
+
+
+def _check_rate(
+    admitted: int, rate: tuple[int, int], buckets: tuple[int, int], claim: Claim, scope: str, verdict: Verdict
+) -> None:
+    """Check admissions against a rate with its burst, and the bucket before and after them."""
+    (micros, burst), (before, after) = rate, buckets
+    empty_at = max(before, claim.now - burst * micros)
+    if (tokens := (claim.now - empty_at) // micros) < admitted:
+        verdict.broken(Rule.RATE, f"{admitted} admitted with {max(tokens, 0)} tokens", scope)
+    elif after != empty_at + admitted * micros:
+        verdict.broken(Rule.RATE, f"the bucket was not charged for {admitted} admitted", scope)
 
 
 def check_queue_limits(grants: Sequence[Grant], claim: Claim, domain: Domain, verdict: Verdict) -> None:

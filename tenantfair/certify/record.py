@@ -77,6 +77,8 @@ class Options(NamedTuple):
     queue_turns: Mapping[str, int] | None = None
     epoch: int = 0
     queue_caps: Mapping[str, int] | None = None
+    queue_rates: Mapping[str, Mapping[str, Any]] | None = None
+    queue_buckets: Mapping[str, str] | None = None
     bucket: int = -NEVER
 
     @property
@@ -118,6 +120,7 @@ class Policy(NamedTuple):
     paused: bool = False
     paused_queues: Sequence[str] = ()
     queue_limits: Mapping[str, Mapping[str, Any]] = {}
+    queue_rates: Mapping[str, Mapping[str, Any]] = {}
 
 
 class Cursor(NamedTuple):

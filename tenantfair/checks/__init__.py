@@ -195,7 +195,8 @@ def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
         return [_error("tenantfair.E014", problem)]
     if problem := schema_problem():
         return [_error("tenantfair.E013", problem)]
-    names = [*settings.queue_caps, *settings.queue_limits, *settings.queue_turns, *settings.queue_max_wait]
+    names = [*settings.queue_caps, *settings.queue_rates, *settings.queue_limits]
+    names += [*settings.queue_turns, *settings.queue_max_wait]
     problems = map(queue_problem, dict.fromkeys(names))
     return [_warning("tenantfair.W006", problem) for problem in problems if problem]
 

@@ -119,11 +119,13 @@ WORDING: Final[Mapping[Reason | Cause, Wording]] = {
         sentences={
             "tenant": _("The tenant has reached its rate limit."),
             "parent": _("The tenant's group has reached its rate limit."),
+            "queue": _("The tenant has reached its rate limit in the queue %s."),
             "queue_limit": _("The queue %s has reached its shared rate limit."),
         },
         advice={
             "tenant": _("Raise the tenant's rate, or wait."),
             "parent": _("Raise the rate of the group's parent, or wait."),
+            "queue": _("Raise the tenant's rate in that queue, or wait."),
             "queue_limit": _("Raise the queue's limit, or wait."),
         },
     ),

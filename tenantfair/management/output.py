@@ -15,7 +15,7 @@ from tenantfair.policy import DefaultPolicy, Inspection, TenantOptions
 from tenantfair.policy.options import SCHEDULING, UNLIMITED, UNLIMITED_TEXT, Option
 
 # The pause comes before the rarer options.
-_COLUMNS: Final = sorted(SCHEDULING, key=lambda option: option.kind in {"quota", "queues"})
+_COLUMNS: Final = sorted(SCHEDULING, key=lambda option: option.kind in {"quota", "queues", "queue_rates"})
 OPTION_HEADER: Final = tuple(option.name.upper().replace("_", " ") for option in _COLUMNS)
 _ABOUT_TENANTS: Final = ("TENANT", "SOURCE", "MODE", "SCAN BUDGET")
 
@@ -71,17 +71,30 @@ def counted(number: int, noun: str = "run") -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def option_cells(options: TenantOptions | Inspection, inactive: Mapping[str, int]) -> list[object]:
+def option_cells(
+    options: TenantOptions | Inspection, inactive: Mapping[str, Mapping[str, Any]]
+) -> list[object]:
     """Return the cells under `OPTION_HEADER`; None for an option that is not set.
 
-    `inactive` has the tenant's caps in queues that have no entry in `QUEUE_CAPS`.
+    `inactive` has the tenant's `queue_caps` and `queue_rates` in queues that have no entry in the settings.
     """
     cells = {option.name: _option_cell(option, getattr(options, option.name)) for option in _COLUMNS}
     if options.paused_until is not None:
         cells["paused"] = f"until {options.paused_until.isoformat(timespec='seconds')}"
-    caps = sorted({**options.queue_caps, **inactive}.items())
-    texts = [f"{printable(queue)}={cap}{' (inactive)' if queue in inactive else ''}" for queue, cap in caps]
-    return list((cells | {"queue_caps": ", ".join(texts) or None}).values())
+    for name, unused in inactive.items():
+        texts = (
+            f"{printable(queue)}={_queue_value(value)}{' (inactive)' if queue in unused else ''}"
+            for queue, value in sorted({**getattr(options, name), **unused}.items())
+        )
+        cells[name] = ", ".join(texts) or None
+    return list(cells.values())
+
+
+def _queue_value(value: int | Mapping[str, Any]) -> str:
+    """Return a cap, or a rate with its burst, as the command takes it."""
+    if isinstance(value, int):
+        return str(value)
+    return f"{value.get('rate', '')}:{value.get('burst', '')}".removesuffix(":")
 
 
 def _option_cell(option: Option, value: Any) -> object:
@@ -103,6 +116,9 @@ def table_of_used(header: Sequence[str], rows: Sequence[Sequence[object]], *, al
 def domain_lines(default: DefaultPolicy) -> list[str]:
     """Return a line for each option of the whole domain that is in use."""
     caps = ", ".join(f"{quoted(queue)} {cap}" for queue, cap in sorted(default.queue_caps.items()))
+    rates = ", ".join(
+        f"{quoted(queue)} {_queue_value(each)}" for queue, each in sorted(default.queue_rates.items())
+    )
     quota = get_settings().default_max_backlog
     lines = [
         (default.paused, "all tenants are paused: nothing starts"),
@@ -114,6 +130,7 @@ def domain_lines(default: DefaultPolicy) -> list[str]:
         (quota, f"default max backlog: {quota}"),
         (default.lease_recovery == "manual", "lease recovery: manual"),
         (caps, f"queue caps: {caps}"),
+        (rates, f"queue rates: {rates}"),
     ]
     for queue, limit in default.queue_limits.items():
         parts = ", ".join(f"{name} {value}" for name, value in asdict(limit).items() if value)

@@ -1,4 +1,4 @@
-"""Adds columns for the places of cancelled runs, a periodic task's last schedule, and full databases."""
+"""Adds columns for places, rates in queues, a periodic task's last schedule, and full databases."""
 
 from django.db import migrations, models
 
@@ -13,6 +13,17 @@ class Migration(ForwardOnly):
     operations = [
         lock_with_parking("tenantfair_handover"),
         migrations.RunSQL(install("places")),
+        migrations.AddField(
+            "policy",
+            "queue_rates",
+            models.JSONField(
+                db_default=models.Value({}, models.JSONField()), default=dict, verbose_name="queue rates"
+            ),
+        ),
+        migrations.AddField(
+            "partition", "queue_rates", models.JSONField(null=True, verbose_name="queue rates")
+        ),
+        migrations.AddField("partition", "queue_buckets", models.JSONField(null=True)),
         migrations.AddField("periodictask", "last_schedule", models.TextField(editable=False, null=True)),
         migrations.AddField("workerstatus", "awaited", models.JSONField(editable=False, null=True)),
     ]

@@ -51,6 +51,7 @@ class Policy(models.Model):
     rate_micros = models.BigIntegerField(_("microseconds per token"), null=True)
     burst = models.IntegerField(_("default burst"), null=True)
     queue_caps = models.JSONField(_("queue caps"), default=dict, db_default=Value({}, models.JSONField()))
+    queue_rates = models.JSONField(_("queue rates"), default=dict, db_default=Value({}, models.JSONField()))
     paused = models.BooleanField(_("paused"), db_default=False)
     paused_queues = models.JSONField(
         _("paused queues"), default=list, db_default=Value([], models.JSONField())
@@ -121,15 +122,17 @@ class Partition(models.Model):
     rate_micros = models.BigIntegerField(_("microseconds per token"), null=True)
     burst = models.IntegerField(_("burst"), null=True)
     max_backlog = models.IntegerField(_("backlog quota"), null=True)
-    # Overrides of the policy's `queue_caps`, by queue. Null if there are none.
+    # Overrides of the policy's fields of these names, by queue. Null if there are none.
     queue_caps = models.JSONField(_("queue caps"), null=True)
+    queue_rates = models.JSONField(_("queue rates"), null=True)
     paused = models.BooleanField(_("paused"), db_default=False)
     # When a worker ends the operator's pause. A trigger clears it at the next pause or resume.
     paused_until = models.DateTimeField(_("paused until"), null=True)
     # The parent's scope key; a parent has its own, and a tenant outside any group has none.
     group_key = models.TextField(_("group"), null=True, db_collation="C")  # noqa: DJ001
-    # Written by claims: the token bucket and the last loan.
+    # Written by claims: the token bucket, those in queues, and the last loan.
     bucket_empty_at = models.DateTimeField(_("token bucket empty at"), null=True)
+    queue_buckets = models.JSONField(null=True)
     lent_at = models.DateTimeField(_("last borrowed at"), null=True)
     # A group serves the member with the lowest turn. Claims for all queues use member_turn. Claims for a set
     # of queues use its entry in queue_turns, or joined_turn until they have served the member.

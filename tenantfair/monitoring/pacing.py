@@ -45,6 +45,8 @@ def _at_limit(why: runs.Explanation, wait: Wait, using: str) -> runs.Explanation
     limit: Limit = "at_cap" if wait.cause == "at_cap" else "rate_limited"
     why = replace(why, reason=limit, limited_by="tenant", max_other_starts=None)
     why = replace(why, has_long_runs=False, held_by_cancelled=False, own_runs_in_way=None)
+    if limit == "rate_limited" and why.queue in own.queue_rates:
+        return replace(why, limited_by="queue")
     shared = policy.get_default(using=using).queue_limits.get(why.queue or "")
     if shared and not own.rate:
         is_shared_cap = shared.cap is not None and own.cap is not None and shared.cap <= own.cap

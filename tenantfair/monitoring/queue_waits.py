@@ -14,7 +14,7 @@ from tenantfair.core.values import listed_queues
 from tenantfair.db import Database
 from tenantfair.models import Partition
 from tenantfair.monitoring.loads import TenantLoad, Wait, has_just_finished, has_just_moved
-from tenantfair.policy import DefaultPolicy, QueueLimit, queue_caps
+from tenantfair.policy import DefaultPolicy, QueueLimit, queue_overrides
 from tenantfair.runs.explanation.capacity import Capacity
 
 # So many queues without a target are probed, and have a series of their own.
@@ -101,5 +101,5 @@ def _caps_set_the_pace(
 
 def _cap(key: str, tenants: Mapping[str, Partition], policy: DefaultPolicy, queue: str | None = None) -> int:
     own = (key in tenants and tenants[key].max_active) or policy.cap or MAX_CAP
-    caps = queue_caps.in_force(tenants[key].queue_caps if key in tenants else None, policy.queue_caps)
+    caps = queue_overrides.in_force(tenants[key].queue_caps if key in tenants else None, policy.queue_caps)
     return min(own, caps.get(queue or "", MAX_CAP))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from typing import Any, Final
 
 from django.db.models import DateTimeField, F, TextField, Value
@@ -133,7 +134,7 @@ def _hold(route: Route, source: Partition, target: Partition, *, has_limits: boo
     else:
         changed["paused_until"] = _limits(target)["paused_until"]
     # A task that has harmed the source's workers would harm the target's.
-    state = _bucket(route) | ({"isolation": source.isolation} if source.isolation else {})
+    state = _buckets(route, source, target) | ({"isolation": source.isolation} if source.isolation else {})
     _set_hold(route, target, moving_from=route.source, moved_to=None, **changed, **state)
     if "max_active" in changed:
         version = target.partition_version + 1
@@ -163,13 +164,16 @@ def _limits(row: Partition) -> dict[str, Any]:
     return {name: getattr(row, name) for name in _NO_LIMITS} | pause
 
 
-def _bucket(route: Route) -> dict[str, Any]:
-    """Return the update that leaves the target with the emptier of the two token buckets."""
+def _buckets(route: Route, source: Partition, target: Partition) -> dict[str, Any]:
+    """Return the update that leaves the target with the emptier of each two token buckets."""
+    both = [*(source.queue_buckets or {}).items(), *(target.queue_buckets or {}).items()]
+    in_queues = dict(sorted(both, key=lambda entry: datetime.fromisoformat(entry[1])))
     # As text, because a naive time is ambiguous while clocks are put back.
     empty_at = (
         route.partition(route.source).values_list(Cast("bucket_empty_at", TextField()), flat=True).get()
     )
-    return {"bucket_empty_at": Greatest("bucket_empty_at", Cast(Value(empty_at), DateTimeField()))}
+    own = Greatest("bucket_empty_at", Cast(Value(empty_at), DateTimeField()))
+    return {"bucket_empty_at": own, "queue_buckets": in_queues or None}
 
 
 def _set_hold(route: Route, row: Partition, **columns: Any) -> None:

@@ -175,6 +175,7 @@ def _columns(settings: Settings) -> dict[str, Any]:
         "share": settings.share,
         "burst": settings.default_burst,
         "queue_caps": settings.queue_caps,
+        "queue_rates": settings.queue_rates,
         **rate_columns(settings.default_rate),
     }
 

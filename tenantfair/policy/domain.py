@@ -31,7 +31,7 @@ from tenantfair.exceptions import (
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Policy
 from tenantfair.policy import aside
 from tenantfair.policy.options import validate_cap
-from tenantfair.quantities import is_integer, shown
+from tenantfair.quantities import is_integer, shown, written_rates
 from tenantfair.signals import cap_changed
 
 MAX_VERSION: Final = 2**63 - 1
@@ -80,6 +80,7 @@ class DefaultPolicy:
     paused_tasks: tuple[str, ...] = ()
     queue_limits: dict[str, QueueLimit] = field(default_factory=dict, hash=False)
     queue_pause_ends: dict[str, datetime] = field(default_factory=dict, hash=False)
+    queue_rates: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
 
 
 # The values of a new policy row, also used while the row is missing.
@@ -110,6 +111,7 @@ def describe(row: Policy) -> DefaultPolicy:
         rate=row.rate,
         burst=row.burst,
         queue_caps=row.queue_caps,
+        queue_rates=written_rates(row.queue_rates),
         paused=row.paused,
         paused_queues=tuple(row.paused_queues),
         paused_tasks=tuple(row.paused_tasks),

@@ -19,11 +19,11 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
-from tenantfair.policy import queue_caps
+from tenantfair.policy import queue_overrides
 from tenantfair.policy.boot import read_as_synchronized
 from tenantfair.policy.domain import Mode
 from tenantfair.policy.options import CONFIGURED, quota_in_force
-from tenantfair.quantities import is_integer, shown
+from tenantfair.quantities import is_integer, shown, written_rates
 from tenantfair.tenants import TenantKey, tenant_text, validate_scope
 
 # The `count_limit` of the admin and of `tenantfair_inspect`.
@@ -50,6 +50,7 @@ class Inspection:
 
     `queue_caps` has its cap in each queue of `QUEUE_CAPS`, and `admitted_by_queue` the runs that count
     towards those. `inactive_queue_caps` has its overrides for queues that are not in `QUEUE_CAPS`.
+    `queue_rates` and `inactive_queue_rates` have the same for `QUEUE_RATES`, each with `rate` and `burst`.
 
     `stopping` counts the cancelled runs whose tasks have yet to stop. They count towards the caps.
     """
@@ -84,6 +85,8 @@ class Inspection:
     admitted_by_queue: dict[str, int] = field(default_factory=dict, hash=False)
     inactive_queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
     stopping: int = 0
+    queue_rates: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
+    inactive_queue_rates: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
 
     @property
     def queue_debt(self) -> dict[str, int]:
@@ -175,11 +178,16 @@ def _decode(row: dict[str, Any]) -> Inspection:
         json.loads(row.pop(name) or "{}")
         for name in ("queue_caps", "default_queue_caps", "admitted_by_queue")
     )
+    own_rates, rates = (
+        written_rates(json.loads(row.pop(name) or "{}")) for name in ("queue_rates", "default_queue_rates")
+    )
     return Inspection(
         source=source,
         max_backlog=quota,
-        queue_caps=queue_caps.in_force(own, entries),
+        queue_caps=queue_overrides.in_force(own, entries),
         admitted_by_queue=dict.fromkeys(entries, 0) | admitted,
-        inactive_queue_caps=queue_caps.inactive(own, entries),
+        inactive_queue_caps=queue_overrides.inactive(own, entries),
+        queue_rates=queue_overrides.rates_in_force(own_rates, rates),
+        inactive_queue_rates=queue_overrides.inactive(own_rates, rates),
         **row,
     )

@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from django.db.models import Q
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.conf import MAX_CAP, get_settings, is_queue_name
+from tenantfair.conf import MAX_CAP, get_settings, is_queue_name, stored_queue_rate
 from tenantfair.exceptions import InvalidCap, InvalidOption
 from tenantfair.models import Partition
-from tenantfair.quantities import MAX_BURST, is_integer, rate_columns, shown
+from tenantfair.quantities import MAX_BURST, is_integer, rate_columns, shown, written_rates
 
 if TYPE_CHECKING:
     from django.utils.functional import _StrOrPromise
@@ -40,7 +40,7 @@ class Option:
 
     name: str
     column: str
-    kind: Literal["integer", "quota", "rate", "tenant", "switch", "queues"]
+    kind: Literal["integer", "quota", "rate", "tenant", "switch", "queues", "queue_rates"]
     default: int | None = None
     # An integer or a quota is in 1..maximum.
     maximum: int = 0
@@ -69,6 +69,8 @@ class Option:
             return {self.column: self.default}
         if self.kind == "queues":
             return {self.column: _validated_queue_caps(value)}
+        if self.kind == "queue_rates":
+            return {self.column: _validated_queue_rates(value)}
         if self.kind in {"integer", "quota"} and not is_integer(value, 1, self.maximum):
             raise InvalidOption(
                 self.name, f"a {self.name} is an integer in 1..{self.maximum}, not {shown(value)}"
@@ -88,9 +90,23 @@ def _validated_queue_caps(caps: object) -> dict[str, int] | None:
     return {queue: int(cap) for queue, cap in caps.items() if cap is not None} or None
 
 
-# Written by `put_override()`.
+def _validated_queue_rates(rates: object) -> dict[str, dict[str, Any]] | None:
+    """Return the overrides to store, without the queues that are given as None. Raises `InvalidOption`."""
+    if not isinstance(rates, Mapping) or not all(map(is_queue_name, rates)):
+        wanted = 'a dictionary of queue names and rates, such as {"sync": "600/m"}'
+        raise InvalidOption("queue_rates", f"queue_rates is {wanted}, not {shown(rates)}")
+    stored = {}
+    for queue, rate in rates.items():
+        try:
+            stored[queue] = stored_queue_rate(rate)
+        except InvalidOption as error:
+            raise InvalidOption("queue_rates", f"in the queue {queue!r}: {error}") from None
+    return {queue: rate for queue, rate in stored.items() if rate} or None
+
+
+# Written by `put_override()`, or by `configure()`.
 CAP: Final = Option(name="cap", column="max_active", kind="integer", maximum=MAX_CAP)
-# The arguments of `configure()`.
+# The other arguments of `configure()`.
 CONFIGURABLE: Final = (
     Option(
         name="weight",
@@ -145,6 +161,12 @@ CONFIGURABLE: Final = (
         kind="queues",
         flag_help="override this queue's entry of QUEUE_CAPS; QUEUE= inherits it again; may be repeated",
     ),
+    Option(
+        name="queue_rates",
+        column="queue_rates",
+        kind="queue_rates",
+        flag_help="override this queue's entry of QUEUE_RATES; QUEUE= inherits it again; may be repeated",
+    ),
 )
 # Written by `pause()` and `resume()`.
 PAUSED: Final = Option(
@@ -185,6 +207,7 @@ class TenantOptions:
     max_backlog: int | None = None
     paused_until: datetime | None = None
     queue_caps: dict[str, int] = field(default_factory=dict, hash=False)
+    queue_rates: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
 
 
 def options_of(partition: Partition) -> TenantOptions:
@@ -193,6 +216,7 @@ def options_of(partition: Partition) -> TenantOptions:
     if partition.group_key == partition.scope_key:  # A parent stores its own key.
         values["parent"] = None
     values["queue_caps"] = partition.queue_caps or {}
+    values["queue_rates"] = written_rates(partition.queue_rates)
     return TenantOptions(
         scope_key=partition.scope_key,
         version=partition.partition_version,

@@ -20,7 +20,7 @@ from tenantfair.models import Partition
 from tenantfair.policy.domain import announce, initialize, require_scheduler, validate_version
 from tenantfair.policy.new_tenants import create_apart
 from tenantfair.policy.options import CONFIGURABLE, TenantOptions, options_of, validate_cap
-from tenantfair.policy.queue_caps import require_entries
+from tenantfair.policy.queue_overrides import NAMES, require_entries
 from tenantfair.tenants import TenantKey, validate_scope, validate_tenant
 
 
@@ -105,12 +105,14 @@ def _write_override(scope_key: str, cap: int | None, expected: int | None, using
 def configure(
     tenant_id: TenantKey | None,
     *,
+    cap: int | Unchanged | None = UNCHANGED,
     weight: int | Unchanged | None = UNCHANGED,
     rate: str | Unchanged | None = UNCHANGED,
     burst: int | Unchanged | None = UNCHANGED,
     parent: TenantKey | Unchanged | None = UNCHANGED,
     max_backlog: int | Unchanged | None = UNCHANGED,
     queue_caps: Mapping[str, int | None] | Unchanged | None = UNCHANGED,
+    queue_rates: Mapping[str, str | Mapping[str, Any] | None] | Unchanged | None = UNCHANGED,
     expected_version: int | None = None,
     using: str | None = None,
 ) -> TenantOptions:
@@ -119,9 +121,10 @@ def configure(
     The options apply to runs that are queued already. The tenant and its parent need not have had a run.
     `max_backlog` refuses only later enqueues; `UNLIMITED` exempts the tenant from the default.
     `queue_caps` replaces all the tenant's overrides of `QUEUE_CAPS`, and each queue needs an entry there.
+    `queue_rates` does the same for `QUEUE_RATES`.
 
-    Raises `InvalidOption`, `InvalidTenant`, `InvalidVersion`, `NotInitialized`, `StaleVersion`, and
-    `InactiveEngine` with the legacy engine. After an error nothing has changed.
+    Raises `InvalidCap`, `InvalidOption`, `InvalidTenant`, `InvalidVersion`, `NotInitialized`, `StaleVersion`,
+    and `InactiveEngine` with the legacy engine. After an error nothing has changed.
     """
     scope_key = validate_scope(tenant_id)
     given = {
@@ -130,8 +133,11 @@ def configure(
         "burst": burst,
         "max_backlog": max_backlog,
         "queue_caps": queue_caps,
+        "queue_rates": queue_rates,
     }
-    columns: dict[str, Any] = {}
+    columns: dict[str, Any] = {} if cap is UNCHANGED else {"max_active": cap}
+    if cap is not UNCHANGED and cap is not None:
+        validate_cap(cap)
     for option in CONFIGURABLE:
         # The parent is not a plain column: `_regroup()` writes it.
         if option.name != "parent" and given[option.name] is not UNCHANGED:
@@ -229,6 +235,10 @@ def _write_options(
             require_scheduler(alias)
             initialize(alias)
             written = _lock_and_update(partitions, scope_key, columns, parent, expected)
+            if "max_active" in columns:
+                announce(
+                    Partition, using=alias, scope_key=scope_key, cap=written.cap, version=written.version
+                )
             wakeups.request(alias)
             return written
 
@@ -289,8 +299,8 @@ def _lock_and_update(
         raise TenantMoved(tenant.moved_to)
     if expected is not None and expected != tenant.partition_version:
         raise StaleVersion(expected, tenant.partition_version)
-    if columns.get("queue_caps"):
-        require_entries(columns["queue_caps"], tenant.queue_caps or {}, partitions.db)
+    for name in filter(columns.get, NAMES):
+        require_entries(name, columns[name], getattr(tenant, name) or {}, partitions.db)
     if parent is not UNCHANGED:
         if tenant.group_key not in {None, *locked}:
             raise _Regrouped

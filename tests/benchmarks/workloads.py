@@ -219,6 +219,18 @@ def queue_caps(bench):
     yield ratio("one enqueue", new, LAST_RELEASE, old, at_most=1.05)
 
 
+def queue_rates(bench):
+    """Yield what a quiet tenant's claim costs beside tenants that all wait for their rates in a queue."""
+    sides = [bench.ours(QUEUE_RATES={"default": "1/d"}) for _ in range(2)]
+    for client, tenants in zip(sides, (bench.size(1000), 10), strict=True):
+        client.seed("t", tenants, 5)
+        client.prepare()
+        client.claim_all()
+    results = bench.alternate(*(partial(client.first_grant, 10) for client in sides), rounds=15)
+    many, few = ([ms for ms, _ in side] for side in results)
+    yield ratio("first grant beside 1,000 tenants that wait for a rate", many, "ten", few, at_most=1.2)
+
+
 def priority(bench):
     future, plain, sides = bench.size(100_000), bench.ours(), bench.both()
     for client in sides:
@@ -412,6 +424,7 @@ _CLAIMS = (
     depth,
     options,
     queue_caps,
+    queue_rates,
     priority,
     clients,
     snapshot,

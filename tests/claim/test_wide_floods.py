@@ -135,7 +135,7 @@ def test_a_finish_beside_an_enqueue_wakes_every_queue():
     (lease,) = claimed("slow").leases
     assert not claimed().leases
     with transaction.atomic():
-        runs.cancel(lease.run_id)
+        runs.finish([runs.Completed(lease, None)])
         flood(["slow"], ["a"])
     assert len(claimed("mail").leases) == 1
 

@@ -32,6 +32,7 @@ def test_configure_sets_and_resets_options_before_the_first_worker():
         **{"scope_key": "acme", "cap": None, "version": 2, "paused": False, "paused_until": None},
         **{"weight": 3, "rate": None, "burst": None, "parent": "org", "max_backlog": None},
         "queue_caps": {},
+        "queue_rates": {},
     }
 
 

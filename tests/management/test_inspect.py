@@ -94,6 +94,8 @@ def test_the_json_document_carries_every_field(initialised: None) -> None:
         "parked": False,
         "max_backlog": None,
         "queue_caps": {},
+        "queue_rates": {},
+        "inactive_queue_rates": {},
         "admitted_by_queue": {},
         "inactive_queue_caps": {},
     }

@@ -200,6 +200,10 @@ _QUERIES: dict[str, LiteralString] = {
                     )::integer
                     OR now() < (work.own).bucket_empty_at
                         + coalesce((work.own).rate_micros, policy.rate_micros) * interval '1 microsecond'
+                    OR now() < ((work.own).queue_buckets ->> work.queue_name)::timestamptz + (
+                        (policy.queue_rates -> work.queue_name)
+                        || coalesce((work.own).queue_rates -> work.queue_name, '{}') ->> 'rate_micros'
+                    )::bigint * interval '1 microsecond'
                     OR now() < parent.bucket_empty_at + parent.rate_micros * interval '1 microsecond'
                 ) IS NOT TRUE
             )

@@ -75,6 +75,9 @@ class Tenant:
     # Replaced and never changed, so that copies of a tenant may share it.
     queue_turns: Mapping[frozenset[str], int] = field(default_factory=dict)
     queue_caps: Mapping[str, int] = field(default_factory=dict)
+    # By queue: the parts of a `QueueLimit` that it overrides, and when its bucket there was empty.
+    queue_rates: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    queue_buckets: Mapping[str, Any] = field(default_factory=dict)
 
     def turn(self, queues: frozenset[str] | None) -> int:
         """Return where the tenant stands in its group for the claims of one cursor."""
@@ -148,6 +151,7 @@ class Domain:
     paused: bool = False
     paused_queues: Collection[str] = ()
     queue_caps: Mapping[str, int] = field(default_factory=dict)
+    queue_rates: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     share: str = "starts"
     budget: int = 32
     max_attempts: int = 5
@@ -184,6 +188,12 @@ class Domain:
         if queue not in self.queue_caps:
             return UNLIMITED
         return self.tenants[scope].queue_caps.get(queue, self.queue_caps[queue])
+
+    def queue_rate(self, scope: str, queue: str) -> QueueLimit | None:
+        """Return a tenant's rate in a queue. Its own counts only while the queue has one for all."""
+        if queue not in self.queue_rates:
+            return None
+        return QueueLimit(**{**self.queue_rates[queue], **self.tenants[scope].queue_rates.get(queue, {})})
 
     def admitted(self, *scopes: str, queue: str | None = None) -> int:
         holders = [*(row for row in self.rows if row.admitted), *self.places]
@@ -256,7 +266,7 @@ class Moment:
         slots, tokens = zip(self.own_room(row.scope), self.group_room(tenant.group), strict=True)
         if min(*slots, self.queue_slots(row.scope, row.queue)) <= 0:
             return "cap_debt_denial"
-        return "rate_limited" if min(tokens) <= 0 else None
+        return "rate_limited" if min(*tokens, self.queue_tokens(row.scope, row.queue)) <= 0 else None
 
     def own_room(self, scope: str) -> tuple[int, int]:
         """Return the free slots and the tokens for a tenant's own runs."""
@@ -274,6 +284,20 @@ class Moment:
 
     def queue_slots(self, scope: str, queue: str) -> int:
         return self.domain.queue_cap(scope, queue) - self.domain.admitted(scope, queue=queue)
+
+    def queue_tokens(self, scope: str, queue: str) -> int:
+        rate = self.domain.queue_rate(scope, queue)
+        return UNLIMITED if rate is None else (self.now - self.queue_empty_at(scope, queue)) // rate.interval
+
+    def queue_empty_at(self, scope: str, queue: str) -> Any:
+        rate = self.domain.queue_rate(scope, queue)
+        full = self.now - rate.burst * rate.interval
+        return max(self.domain.tenants[scope].queue_buckets.get(queue, full), full)
+
+    def spend_in_queue(self, scope: str, queue: str) -> None:
+        if rate := self.domain.queue_rate(scope, queue):
+            tenant, empty_at = self.domain.tenants[scope], self.queue_empty_at(scope, queue)
+            tenant.queue_buckets = {**tenant.queue_buckets, queue: empty_at + rate.interval}
 
     def shared_room(self, queue: str) -> int:
         """Return how many runs of a queue may start, for all tenants together."""
@@ -517,7 +541,10 @@ class Call(Moment):
     def queue(self, scope: str, limit: int) -> list[Row]:
         """Return the first queued runs of a tenant, as far as it and each of its queues have room."""
         rows = [row for row in self.startable([scope]) if not row.admitted and self.serves(row.queue)]
-        slots = {queue: self.queue_slots(scope, queue) for queue in {row.queue for row in rows}}
+        slots = {
+            queue: min(self.queue_slots(scope, queue), self.queue_tokens(scope, queue))
+            for queue in {row.queue for row in rows}
+        }
         heads = []
         for row in sorted(rows, key=lambda row: (-row.priority, row.wake_at, row.id)):
             slots[row.queue] -= 1
@@ -578,7 +605,10 @@ class Call(Moment):
             tenant = domain.tenants[scope]
             tenant.epoch += 1
             own = [row for row in rows if row.scope == scope]
-            admissions = sum(not (row.admitted or row.is_late or self.is_poison(row)) for row in own)
+            admitted = [row for row in own if not (row.admitted or row.is_late or self.is_poison(row))]
+            admissions = len(admitted)
+            for row in admitted:
+                self.spend_in_queue(scope, row.queue)
             self.spend(tenant, tenant.interval or domain.interval, admissions)
             if admissions and tenant.group not in (None, scope):
                 self.spend(domain.tenants[tenant.group], domain.tenants[tenant.group].interval, admissions)

@@ -309,6 +309,7 @@ class _Replay(Moment):
             is_poison = row.attempts >= domain.max_attempts
             if not (row.admitted or is_poison):
                 self.spend(row.scope)
+                self.spend_in_queue(row.scope, row.queue)
             row.wake_at, row.claimed_at, row.admitted = None, None if is_poison else self.now, not is_poison
         for scope in {rows[run].scope for run in visit.runs}:
             domain.tenants[scope].epoch += 1

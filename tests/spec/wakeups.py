@@ -40,7 +40,11 @@ work AS (
             ELSE greatest(
                 run.wake_at,
                 own.bucket_empty_at + coalesce(own.rate_micros, policy.rate_micros) * interval '1 us',
-                parent.bucket_empty_at + parent.rate_micros * interval '1 us'
+                parent.bucket_empty_at + parent.rate_micros * interval '1 us',
+                (own.queue_buckets ->> run.queue_name)::timestamptz + interval '1 us' * (
+                    (policy.queue_rates -> run.queue_name)
+                    || coalesce(own.queue_rates -> run.queue_name, '{}') ->> 'rate_micros'
+                )::bigint
             )
         END AS starts_at
     FROM tenantfair_run AS run

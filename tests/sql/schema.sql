@@ -190,6 +190,8 @@ CREATE TABLE tenantfair_partition (
     paused_until timestamp with time zone,
     isolation jsonb,
     queue_caps jsonb,
+    queue_rates jsonb,
+    queue_buckets jsonb,
     CONSTRAINT tenantfair_partition_cap CHECK ((max_active >= 1)),
     CONSTRAINT tenantfair_partition_counters CHECK (((admission_epoch >= 0) AND (partition_version >= 0))),
     CONSTRAINT tenantfair_partition_parent FOREIGN KEY (group_key, group_key) REFERENCES tenantfair_partition(scope_key, group_key) DEFERRABLE INITIALLY DEFERRED,
@@ -205,9 +207,9 @@ CREATE INDEX tenantfair_partition_paused ON tenantfair_partition USING btree (sc
 CREATE INDEX tenantfair_partition_turns ON tenantfair_partition USING btree (group_key, jsonb_path_query_first(queue_turns, '$.*?(!(@ < $.*))'::jsonpath)) WHERE (queue_turns IS NOT NULL);
 CREATE TRIGGER tenantfair_drop_pause_end BEFORE UPDATE OF paused, moved_to ON tenantfair_partition FOR EACH ROW WHEN (((new.paused_until = old.paused_until) AND (NOT ((old.moving_from IS NOT NULL) AND (num_nonnulls(new.moving_from, new.moved_to) = 0))))) EXECUTE FUNCTION tenantfair_drop_pause_end();
 CREATE TRIGGER tenantfair_hold_ended AFTER UPDATE OF moved_to, moving_from ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) = 0))) EXECUTE FUNCTION tenantfair_hold_ended();
-CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog, queue_caps ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'own_pause', 'group_key', 'max_backlog', 'queue_caps');
-CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key, new.max_backlog, new.queue_caps) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog', 'queue_caps');
-CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog, queue_caps ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
+CREATE TRIGGER tenantfair_partition_audit AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog, queue_caps, queue_rates ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'own_pause', 'group_key', 'max_backlog', 'queue_caps', 'queue_rates');
+CREATE TRIGGER tenantfair_partition_audit_insert AFTER INSERT ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(new.max_active, new.rate, new.burst, new.group_key, new.max_backlog, new.queue_caps, new.queue_rates) > 0) OR (new.weight <> 1) OR new.paused)) EXECUTE FUNCTION tenantfair_audit('limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog', 'queue_caps', 'queue_rates');
+CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog, queue_caps, queue_rates ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_changed();
 CREATE TRIGGER tenantfair_partition_deleted AFTER DELETE ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_partition_held BEFORE UPDATE OF paused ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) > 0))) EXECUTE FUNCTION tenantfair_partition_held();
 CREATE TRIGGER tenantfair_partition_schedule AFTER INSERT ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_schedule();
@@ -330,11 +332,12 @@ CREATE TABLE tenantfair_policy (
     configured_queue_limits jsonb DEFAULT '{}'::jsonb NOT NULL,
     queue_buckets jsonb DEFAULT '{}'::jsonb NOT NULL,
     queue_order jsonb DEFAULT '[]'::jsonb NOT NULL,
+    queue_rates jsonb DEFAULT '{}'::jsonb NOT NULL,
     CONSTRAINT tenantfair_policy_shape CHECK (tenantfair_policy_shape(id, (admission_mode)::text, max_active, configured_max_active, lease_seconds, max_attempts, scan_budget, policy_version, scan_ring_position, scan_laps, scan_fruitless, initialized_at)),
     CONSTRAINT tenantfair_policy_pkey PRIMARY KEY (id)
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=200, fillfactor=10);
-CREATE TRIGGER tenantfair_policy_audit AFTER UPDATE OF admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, paused, paused_queues, paused_tasks, lease_recovery, reaper_enabled, reaper_dry_run_only ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('policy', 'admission_mode', 'max_active', 'lease_seconds', 'max_attempts', 'scan_budget', 'share', 'rate', 'burst', 'queue_caps', 'paused', 'paused_queues', 'paused_tasks', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only');
-CREATE TRIGGER tenantfair_policy_changed AFTER INSERT OR UPDATE OF admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps, lease_recovery ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_policy_changed();
+CREATE TRIGGER tenantfair_policy_audit AFTER UPDATE OF admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, queue_rates, paused, paused_queues, paused_tasks, lease_recovery, reaper_enabled, reaper_dry_run_only ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('policy', 'admission_mode', 'max_active', 'lease_seconds', 'max_attempts', 'scan_budget', 'share', 'rate', 'burst', 'queue_caps', 'queue_rates', 'paused', 'paused_queues', 'paused_tasks', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only');
+CREATE TRIGGER tenantfair_policy_changed AFTER INSERT OR UPDATE OF admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps, queue_rates, lease_recovery ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_policy_changed();
 CREATE TRIGGER tenantfair_queues_audit AFTER UPDATE OF queue_limits, queue_pause_ends ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_audit('policy', 'queue_limits', 'queue_pause_ends');
 CREATE TRIGGER tenantfair_queues_changed BEFORE INSERT OR UPDATE OF queue_limits, paused_queues, queue_pause_ends ON tenantfair_policy FOR EACH ROW EXECUTE FUNCTION tenantfair_queues_changed();
 
@@ -1764,6 +1767,11 @@ CREATE FUNCTION tenantfair_queue_allowance(p_queue text,
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_queue_bucket(p_tenant tenantfair_partition, p_queue text, p_policy tenantfair_policy)
+    RETURNS tenantfair_partition
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_queue_cap(p_own jsonb, p_queue text, p_default integer)
     RETURNS integer
     LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
@@ -1807,6 +1815,11 @@ CREATE FUNCTION tenantfair_queue_outlook(p_queue text, p_now timestamp with time
     SET search_path=<schema>, pg_temp;
 
 
+CREATE FUNCTION tenantfair_queue_rates_are_well_formed(p_rates jsonb, p_is_override boolean)
+    RETURNS boolean
+    LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_queue_room(p_scope text, p_queue text, p_policy tenantfair_policy)
     RETURNS integer
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
@@ -1819,6 +1832,18 @@ CREATE FUNCTION tenantfair_queue_set(p_queue text, p_queues text[], p_limits jso
 
 CREATE FUNCTION tenantfair_queue_slots(p_scope text, p_queue text, p_cap integer)
     RETURNS integer
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_queue_tokens(p_scope text,
+        p_queue text,
+        p_policy tenantfair_policy,
+        p_now timestamp with time zone,
+        p_ahead bigint DEFAULT 0,
+        OUT room integer,
+        OUT opens_at timestamp with time zone,
+        OUT reason text)
+    RETURNS record
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
@@ -1840,6 +1865,11 @@ CREATE FUNCTION tenantfair_rank_loans(p_borrowers tenantfair_visit[],
 CREATE FUNCTION tenantfair_rate_is_well_formed(p_rate text, p_micros bigint, p_burst integer)
     RETURNS boolean
     LANGUAGE sql IMMUTABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
+CREATE FUNCTION tenantfair_rated_admissions(p_picks tenantfair_pick[], p_policy tenantfair_policy)
+    RETURNS jsonb
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
 CREATE FUNCTION tenantfair_read_ring(p_call tenantfair_call,
@@ -1866,7 +1896,7 @@ CREATE FUNCTION tenantfair_refresh(p_parent text,
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
 
-CREATE FUNCTION tenantfair_refund(p_scope text)
+CREATE FUNCTION tenantfair_refund(p_scope text, p_queue text)
     RETURNS void
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER;
 
@@ -2091,6 +2121,14 @@ CREATE FUNCTION tenantfair_spend(p_tenant tenantfair_partition,
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
 
 
+CREATE FUNCTION tenantfair_spend_in_queues(p_tenant tenantfair_partition,
+        p_policy tenantfair_policy,
+        p_now timestamp with time zone,
+        p_admitted jsonb)
+    RETURNS jsonb
+    LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
+
+
 CREATE FUNCTION tenantfair_spend_queue(p_queue text,
         p_runs uuid[],
         p_policy tenantfair_policy,
@@ -2265,4 +2303,4 @@ CREATE FUNCTION tenantfair_writing_era()
     SET search_path=<schema>, pg_temp;
 
 
--- ROW of tenantfair_policy: {"id": 1, "rate": null, "burst": null, "share": "starts", "paused": false, "scan_laps": 0, "max_active": null, "queue_caps": {}, "queue_order": [], "rate_micros": null, "scan_budget": 32, "max_attempts": 5, "paused_tasks": [], "queue_limits": {}, "scan_lap_end": null, "lease_seconds": 60, "paused_queues": [], "queue_buckets": {}, "admission_mode": "legacy", "initialized_at": null, "lease_recovery": "automatic", "policy_version": 0, "reaper_enabled": false, "scan_fruitless": 0, "scan_turn_used": 0, "settings_digest": null, "queue_pause_ends": {}, "settings_history": null, "scan_ring_position": 0, "leases_spared_up_to": null, "reaper_dry_run_only": true, "configured_max_active": null, "configured_queue_limits": {}}
+-- ROW of tenantfair_policy: {"id": 1, "rate": null, "burst": null, "share": "starts", "paused": false, "scan_laps": 0, "max_active": null, "queue_caps": {}, "queue_order": [], "queue_rates": {}, "rate_micros": null, "scan_budget": 32, "max_attempts": 5, "paused_tasks": [], "queue_limits": {}, "scan_lap_end": null, "lease_seconds": 60, "paused_queues": [], "queue_buckets": {}, "admission_mode": "legacy", "initialized_at": null, "lease_recovery": "automatic", "policy_version": 0, "reaper_enabled": false, "scan_fruitless": 0, "scan_turn_used": 0, "settings_digest": null, "queue_pause_ends": {}, "settings_history": null, "scan_ring_position": 0, "leases_spared_up_to": null, "reaper_dry_run_only": true, "configured_max_active": null, "configured_queue_limits": {}}

@@ -97,6 +97,7 @@ BROKEN = [
     Broken("scope_malformed", (write("tenant_id", "' acme'"),)),
     Broken("partition_shape", (change("weight = 0", ACME, "partition"),)),
     Broken("partition_shape", (change("max_backlog = 0", ACME, "partition"),)),
+    Broken("partition_shape", (change("""queue_rates = '{"default": "1/s"}'""", ACME, "partition"),)),
     Broken("partition_shape", (change("""queue_caps = '{"default": "many"}'""", ACME, "partition"),)),
     Broken("partition_shape", (change("rate = '1/s', rate_micros = 0", ACME, "partition"),)),
     Broken("partition_shape", (change("group_key = 'zeta'", ACME, "partition"),)),
@@ -109,6 +110,7 @@ BROKEN = [
     Broken("cursor_impossible", (change("scan_ring_position = 1000", "true", "policy"),)),
     Broken("cursor_impossible", (drop("policy", "shape"), change("scan_fruitless = -1", "true", "policy"))),
     Broken("cursor_impossible", ("INSERT INTO tenantfair_cursor VALUES ('{mail}', 1000, 0, NULL, 0)",)),
+    Broken("policy_shape", (change("""queue_rates = '{"default": {"burst": 2}}'""", "true", "policy"),)),
     Broken("policy_shape", (change("""queue_caps = '{"default": "many"}'""", "true", "policy"),)),
     # Rows
     Broken("run_unreachable", (drop("run", "shape"), change("wake_at = NULL", QUEUED))),

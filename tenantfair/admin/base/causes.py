@@ -29,6 +29,7 @@ _LABELS: Final = {
     ("at_cap", "queue"): gettext_lazy("at its cap in a queue"),
     ("at_cap", "queue_limit"): gettext_lazy("queue at its cap"),
     ("rate_limited", "parent"): gettext_lazy("group rate limited"),
+    ("rate_limited", "queue"): gettext_lazy("rate limited in a queue"),
     ("rate_limited", "queue_limit"): gettext_lazy("queue rate limited"),
 }
 

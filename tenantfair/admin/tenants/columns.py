@@ -165,6 +165,7 @@ class TenantColumnsMixin:
             (inspection.rate, _("%(rate)s, burst %(burst)s") % rate),
             (inspection.max_backlog, _("backlog quota %s") % number(inspection.max_backlog or 0)),
             *((True, _queue_cap(queue, cap, inspection)) for queue, cap in sorted(own_caps.items())),
+            *((True, _queue_rate(queue, inspection)) for queue in sorted(obj.queue_rates or ())),
             (inspection.is_parent, _("parent")),
             (inspection.parent, _("member of a group")),
         ]
@@ -180,6 +181,15 @@ def _queue_cap(queue: str, cap: int, inspection: Inspection) -> str:
     if queue in inspection.inactive_queue_caps:
         return _("cap %(cap)s in %(queue)s (inactive)") % values
     return _("cap %(cap)s in %(queue)s") % values
+
+
+def _queue_rate(queue: str, inspection: Inspection) -> str:
+    if queue in inspection.inactive_queue_rates:
+        return _("rate in %s (inactive)") % printable(queue)
+    return _("%(rate)s in %(queue)s, burst %(burst)s") % {
+        "queue": printable(queue),
+        **inspection.queue_rates[queue],
+    }
 
 
 def _linked(tenant: Partition, count: Count | int, state: str) -> SafeString:

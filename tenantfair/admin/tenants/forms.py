@@ -27,10 +27,11 @@ from tenantfair.admin.base.markup import scope_label
 from tenantfair.admin.base.pauses import pause_of
 from tenantfair.admin.base.pausing import PauseForm
 from tenantfair.admin.base.versions import version_field
-from tenantfair.admin.tenants.queue_caps import QueueCapField
+from tenantfair.admin.tenants.queue_fields import QueueField, overrides
 from tenantfair.models import Partition
 from tenantfair.policy.domain import has_default_cap
 from tenantfair.policy.options import CONFIGURABLE, Option, options_of
+from tenantfair.policy.queue_overrides import NAMES
 from tenantfair.tenants import TENANTLESS_SCOPE
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ else:
     _PartitionForm = forms.ModelForm
 
 # The options that have one field each.
-SINGLE_OPTIONS: Final = [option for option in CONFIGURABLE if option.kind != "queues"]
+SINGLE_OPTIONS: Final = [option for option in CONFIGURABLE if option.name not in NAMES]
 
 
 def to_tenant(scope_key: str) -> str | None:
@@ -112,17 +113,17 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         for option in SINGLE_OPTIONS:
             self.initial[option.name] = getattr(stored, option.name)
             self.fields[option.name].disabled = self.is_bound and option.name not in self.data
-        self._queue_caps = {
-            name: field for name, field in self.fields.items() if isinstance(field, QueueCapField)
+        self._in_queues = {
+            name: field for name, field in self.fields.items() if isinstance(field, QueueField)
         }
-        for name, field in self._queue_caps.items():
+        for name, field in self._in_queues.items():
             self.initial[name] = field.initial
             field.disabled = self.is_bound and name not in self.data
 
     @property
     def changed_options(self) -> list[str]:
         """The names of the scheduling options that the user has changed."""
-        names = [*(option.name for option in SINGLE_OPTIONS), *self._queue_caps]
+        names = [*(option.name for option in SINGLE_OPTIONS), *self._in_queues]
         return [name for name in names if name in self.changed_data]
 
     def clean_parent(self) -> str | None:
@@ -174,11 +175,9 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
 
     def save_options(self, version: int) -> int:
         """Write the changed options and the pause if `version` is the stored one. Return the new version."""
-        changes = {name: self.cleaned_data[name] for name in {*self.changed_options} - {*self._queue_caps}}
-        if self._queue_caps.keys() & self.changed_options:
-            changes["queue_caps"] = {
-                field.queue: self.cleaned_data[name] for name, field in self._queue_caps.items()
-            }
+        changes = {name: self.cleaned_data[name] for name in {*self.changed_options} - {*self._in_queues}}
+        for option in {field.option for name, field in self._in_queues.items() if name in self.changed_data}:
+            changes[option] = overrides(option, self._in_queues, self.cleaned_data)
         if changes:
             tenant = to_tenant(self.instance.scope_key)
             written = policy.configure(tenant, expected_version=version, using=current_alias(), **changes)

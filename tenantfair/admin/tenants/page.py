@@ -39,7 +39,7 @@ from tenantfair.admin.tenants.listing import (
     PartitionChangeList,
     attach_inspections,
 )
-from tenantfair.admin.tenants.queue_caps import queue_cap_fields
+from tenantfair.admin.tenants.queue_fields import queue_fields
 from tenantfair.admin.tenants.saving import TenantSavingMixin
 from tenantfair.admin.tenants.summary import group_links, summary
 from tenantfair.models import Partition
@@ -163,7 +163,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             return [(None, {"fields": ("tenant", "tenantless", "max_active")})]
         editable: tuple[str, ...] = ()
         if self.has_change_permission(request, obj):
-            editable = ("max_active", *queue_cap_fields(request, obj), "expected_version")
+            editable = ("max_active", *queue_fields(request, obj), "expected_version")
         visible = self.get_queryset(request)
         has_parents = not visible.query.has_filters() or visible.exclude(pk=obj.scope_key).exists()
         may_regroup = editable and has_parents and sees_parent(self, request, obj.group_key)
@@ -205,7 +205,7 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         if obj is None:
             kwargs["form"] = NewOverrideForm
         else:
-            kwargs["form"] = type("OverrideForm", (OverrideForm,), {**queue_cap_fields(request, obj)})
+            kwargs["form"] = type("OverrideForm", (OverrideForm,), {**queue_fields(request, obj)})
         form: type[ModelForm[Partition]] = super().get_form(request, obj, change, **kwargs)
         if issubclass(form, (NewOverrideForm, OverrideForm)):
             form.visible = self.get_queryset(request)

@@ -39,14 +39,21 @@ from tenantfair.management.output import (
 )
 from tenantfair.management.values import age, integer
 from tenantfair.models import Partition
-from tenantfair.policy import DefaultPolicy, Override, TenantOptions, queue_caps
+from tenantfair.policy import DefaultPolicy, Override, TenantOptions, queue_overrides
 from tenantfair.policy.options import CONFIGURABLE, CONFIGURED, UNLIMITED, UNLIMITED_TEXT, options_of
 from tenantfair.policy.similar import is_known
 
 _FLAGS: Final = {option.name: option.flag for option in CONFIGURABLE}
 _QUEUE_FLAGS: Final = {name: name for name in ("cap", "rate", "burst")}
 # By the kind of an option.
-_METAVARS: Final = {"integer": "N", "quota": "N", "rate": "RATE", "tenant": "TENANT", "queues": "QUEUE=N"}
+_METAVARS: Final = {
+    "integer": "N",
+    "quota": "N",
+    "rate": "RATE",
+    "tenant": "TENANT",
+    "queues": "QUEUE=N",
+    "queue_rates": "QUEUE=RATE[:BURST]",
+}
 OVERRIDE_HEADER: Final = ("TENANT", "CAP", "VERSION")
 DEFAULT_HEADER: Final = ("MODE", "CAP", "CONFIGURED", "SCAN BUDGET", "VERSION")
 
@@ -86,8 +93,8 @@ class Command(DomainCommand):
         partitions, limit = Partition.objects.using(alias).order_by("scope_key"), options["limit"]
         entries = [options_of(row) for row in partitions.filter(CONFIGURED)[:limit]]
         rows: list[list[object]] = [["(default)", default.cap, default.version, *[None] * len(OPTION_HEADER)]]
-        capped = queue_caps.defaults(alias)
-        rows += (_options_row(entry, capped) for entry in entries)
+        defaults = _queue_defaults(alias)
+        rows += (_options_row(entry, defaults) for entry in entries)
         table = table_of_used((*OVERRIDE_HEADER, *OPTION_HEADER), rows, always=len(OVERRIDE_HEADER))
         document = {
             "default": _default_document(default),
@@ -136,10 +143,11 @@ class Command(DomainCommand):
             _new_parent_warning(changes.get("parent"), alias),
         ]
         expected = options["expected_version"]
-        if changes.get("queue_caps"):
+        if named := list(filter(changes.get, queue_overrides.NAMES)):
             # The queues that are not named keep their overrides, so nobody may change those meanwhile.
             stored = Partition.objects.using(alias).filter(scope_key=tenant_id or "").first()
-            changes["queue_caps"] = ((stored and stored.queue_caps) or {}) | dict(changes["queue_caps"])
+            for name in named:
+                changes[name] = (getattr(options_of(stored), name) if stored else {}) | dict(changes[name])
             if expected is None:
                 expected = stored.partition_version if stored else 0
         # Not `alias`: only without `using` is a parent on another database refused.
@@ -290,17 +298,31 @@ def _override_answer(entry: Override) -> Answer:
     return Answer(as_table(OVERRIDE_HEADER, [_override_row(entry)]), asdict(entry))
 
 
-def _options_row(entry: TenantOptions, capped: dict[str, int]) -> list[object]:
-    return [*_override_row(entry), *option_cells(entry, queue_caps.inactive(entry.queue_caps, capped))]
+def _queue_defaults(alias: str) -> dict[str, dict[str, Any]]:
+    return {name: queue_overrides.defaults(name, alias) for name in queue_overrides.NAMES}
+
+
+def _options_row(entry: TenantOptions, defaults: dict[str, dict[str, Any]]) -> list[object]:
+    inactive = {name: queue_overrides.inactive(getattr(entry, name), each) for name, each in defaults.items()}
+    return [*_override_row(entry), *option_cells(entry, inactive)]
 
 
 def _options_answer(entry: TenantOptions, alias: str) -> Answer:
-    header, row = (*OVERRIDE_HEADER, *OPTION_HEADER), _options_row(entry, queue_caps.defaults(alias))
+    header, row = (*OVERRIDE_HEADER, *OPTION_HEADER), _options_row(entry, _queue_defaults(alias))
     return Answer(table_of_used(header, [row], always=header.index("PAUSED") + 1), json_fields(entry))
 
 
 def _domain_document(default: DefaultPolicy) -> dict[str, Any]:
-    names = ("share", "rate", "burst", "queue_caps", "paused", "paused_queues", "paused_tasks", "version")
+    names = (
+        "share",
+        "rate",
+        "burst",
+        *queue_overrides.NAMES,
+        "paused",
+        "paused_queues",
+        "paused_tasks",
+        "version",
+    )
     return {name: getattr(default, name) for name in names} | {
         "queue_limits": {name: asdict(limit) for name, limit in default.queue_limits.items()},
         "queue_pause_ends": {name: end.isoformat() for name, end in default.queue_pause_ends.items()},
@@ -401,11 +423,16 @@ def _add_actions(parser: CommandParser) -> None:
 
 def _add_option_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("values", nargs="*", metavar="TENANT", help="the tenant")
-    readers: dict[str, Any] = {"integer": integer(), "quota": _quota, "queues": _queue_cap}
+    readers: dict[str, Any] = {
+        "integer": integer(),
+        "quota": _quota,
+        "queues": _queue_cap,
+        "queue_rates": _queue_rate,
+    }
     for option in CONFIGURABLE:
         parser.add_argument(
             f"--{option.flag}",
-            action="append" if option.kind == "queues" else "store",
+            action="append" if option.name in queue_overrides.NAMES else "store",
             type=readers.get(option.kind, str),
             metavar=_METAVARS[option.kind],
             help=option.flag_help,
@@ -429,6 +456,14 @@ def _queue_cap(text: str) -> tuple[str, int | None]:
     if not queue:
         raise ArgumentTypeError(f"write QUEUE=N, such as exports=3, not {quoted(text)}")
     return queue, integer()(cap) if cap else None
+
+
+def _queue_rate(text: str) -> tuple[str, dict[str, Any]]:
+    queue, _, value = text.rpartition("=")
+    if not queue:
+        raise ArgumentTypeError(f"write QUEUE=RATE, such as sync=600/m or sync=600/m:5, not {quoted(text)}")
+    rate, _, burst = value.partition(":")
+    return queue, {"rate": rate or None, "burst": integer()(burst) if burst else None}
 
 
 def _add_pause_arguments(parser: ArgumentParser) -> None:

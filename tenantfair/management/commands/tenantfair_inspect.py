@@ -101,7 +101,10 @@ def _cells(inspection: Inspection) -> list[object]:
         None if wait is None else f"{wait:.1f} s",
         inspection.stopping or None,
         inspection.debt or None,
-        *option_cells(inspection, inspection.inactive_queue_caps),
+        *option_cells(
+            inspection,
+            {"queue_caps": inspection.inactive_queue_caps, "queue_rates": inspection.inactive_queue_rates},
+        ),
         inspection.held_by,
         None if inspection.held_until is None else inspection.held_until.isoformat(timespec="seconds"),
     ]

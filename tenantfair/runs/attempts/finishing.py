@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from django.db import DatabaseError, DataError, Error
-from django.db.models import Exists, OuterRef
+from django.db.models import Exists, OuterRef, Q
 
 from tenantfair.claim.records import Lease
 from tenantfair.core import errors, values
@@ -159,7 +159,8 @@ def _keeping_tokens(outcomes: Iterable[Outcome], database: Database) -> dict[UUI
     buckets = tenants.filter(
         scope_key__in=[OuterRef("scope_key"), OuterRef("group_key")], bucket_empty_at__isnull=False
     )
-    rated = set(tenants.filter(Exists(buckets), scope_key__in=scopes).values_list("scope_key", flat=True))
+    has_rate = Exists(buckets) | Q(queue_buckets__isnull=False)
+    rated = set(tenants.filter(has_rate, scope_key__in=scopes).values_list("scope_key", flat=True))
     return {
         each.lease.run_id: replace(each, requeue=False)
         for each in requeued

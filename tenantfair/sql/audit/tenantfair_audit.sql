@@ -64,23 +64,23 @@ $tenantfair_is_repeated_pause$;
 
 CREATE OR REPLACE TRIGGER tenantfair_policy_audit
     AFTER UPDATE OF
-        admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, paused,
+        admission_mode, max_active, lease_seconds, max_attempts, scan_budget, share, rate, burst, queue_caps, queue_rates, paused,
         paused_queues, paused_tasks, lease_recovery, reaper_enabled, reaper_dry_run_only
     ON tenantfair_policy
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_audit(
         'policy',
         'admission_mode', 'max_active', 'lease_seconds', 'max_attempts', 'scan_budget', 'share', 'rate', 'burst',
-        'queue_caps', 'paused', 'paused_queues', 'paused_tasks', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only'
+        'queue_caps', 'queue_rates', 'paused', 'paused_queues', 'paused_tasks', 'lease_recovery', 'reaper_enabled', 'reaper_dry_run_only'
     );
 
 CREATE OR REPLACE TRIGGER tenantfair_partition_audit
-    AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog, queue_caps
+    AFTER UPDATE OF max_active, weight, rate, burst, paused, paused_until, group_key, max_backlog, queue_caps, queue_rates
     ON tenantfair_partition
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_audit(
         'limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'own_pause', 'group_key', 'max_backlog',
-        'queue_caps'
+        'queue_caps', 'queue_rates'
     );
 
 -- The condition keeps a tenant's first enqueue from calling the function.
@@ -88,11 +88,12 @@ CREATE OR REPLACE TRIGGER tenantfair_partition_audit_insert
     AFTER INSERT ON tenantfair_partition
     FOR EACH ROW
     WHEN (
-        num_nonnulls(NEW.max_active, NEW.rate, NEW.burst, NEW.group_key, NEW.max_backlog, NEW.queue_caps) > 0
+        num_nonnulls(NEW.max_active, NEW.rate, NEW.burst, NEW.group_key, NEW.max_backlog, NEW.queue_caps, NEW.queue_rates) > 0
         OR NEW.weight <> 1 OR NEW.paused
     )
     EXECUTE FUNCTION tenantfair_audit(
-        'limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog', 'queue_caps'
+        'limits', 'max_active', 'weight', 'rate', 'burst', 'paused', 'paused_until', 'group_key', 'max_backlog', 'queue_caps',
+        'queue_rates'
     );
 
 CREATE OR REPLACE TRIGGER tenantfair_queues_audit

@@ -31,7 +31,7 @@ BEGIN
         -- Another queue's pause or limit leaves room for the stage, and would not explain a wait in the stage's queue.
         WHERE (
             c_policy.paused_queues ? lane.queue_name OR c_policy.queue_caps ? lane.queue_name
-            OR c_policy.queue_limits ? lane.queue_name
+            OR c_policy.queue_rates ? lane.queue_name OR c_policy.queue_limits ? lane.queue_name
         ) IS NOT TRUE
             OR lane.queue_name IN (SELECT given ->> 'queue_name'::text FROM jsonb_array_elements(p_runs) AS given)
         ORDER BY run.wake_at, run.id

@@ -120,7 +120,7 @@ BEGIN
             INSERT INTO tenantfair_certify_journal (kind, data)
             SELECT 'options', pg_catalog.json_build_array(
                 scope_key, max_active, weight, rate_micros, burst, paused, group_key, member_turn, queue_turns,
-                admission_epoch, queue_caps, bucket_empty_at
+                admission_epoch, queue_caps, queue_rates, queue_buckets, bucket_empty_at
             )
             FROM new_rows;
         WHEN 'loan' THEN
@@ -144,7 +144,7 @@ BEGIN
             INSERT INTO tenantfair_certify_journal (kind, data)
             VALUES ('policy', pg_catalog.json_build_array(
                 NEW.max_active, NEW.scan_budget, NEW.share, NEW.rate_micros, NEW.burst, NEW.queue_caps, NEW.paused,
-                NEW.paused_queues, NEW.queue_limits
+                NEW.paused_queues, NEW.queue_limits, NEW.queue_rates
             ));
         WHEN 'claim' THEN
             IF c_claim IS NULL THEN

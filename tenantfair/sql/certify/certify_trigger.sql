@@ -23,7 +23,8 @@ BEGIN
             ('policy', 'moved', 'claim', 'UPDATE OF scan_ring_position', 'FOR EACH ROW'),
             (
                 'policy', 'updated', 'policy',
-                'UPDATE OF max_active, scan_budget, share, rate_micros, burst, queue_caps, paused, paused_queues, queue_limits',
+                'UPDATE OF max_active, scan_budget, share, rate_micros, burst, queue_caps, paused, paused_queues, queue_limits'
+                    ', queue_rates',
                 'FOR EACH ROW'
             )
         ) AS wanted (relation, name, kind, event, clause)

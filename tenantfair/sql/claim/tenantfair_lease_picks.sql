@@ -15,7 +15,11 @@ DECLARE
     c_earlier CONSTANT integer := cardinality(p_call.outcomes);
     c_workers_kept CONSTANT integer := 32;
     v_outcomes tenantfair_outcome[];
+    v_rated    jsonb;
 BEGIN
+    IF (p_call.policy).queue_rates <> '{}' THEN
+        v_rated := tenantfair_rated_admissions(p_picked.picks, p_call.policy);
+    END IF;
     WITH leased (outcome) AS (
         UPDATE tenantfair_run AS run
         SET
@@ -55,6 +59,10 @@ BEGIN
         bucket_empty_at = CASE
             WHEN coalesce(part.rate_micros, (p_call.policy).rate_micros) IS NULL THEN part.bucket_empty_at
             ELSE tenantfair_spend(part, p_call.policy, c_now, tenantfair_admissions(p_picked.picks, part.ctid))
+        END,
+        queue_buckets = CASE
+            WHEN v_rated ? part.scope_key THEN tenantfair_spend_in_queues(part, p_call.policy, c_now, v_rated -> part.scope_key)
+            ELSE part.queue_buckets
         END
     WHERE part.ctid = ANY (ARRAY (SELECT pick.partition FROM unnest(p_picked.picks) AS pick));
     IF p_picked.served IS NOT NULL THEN
@@ -91,6 +99,30 @@ BEGIN
     RETURN v_count;
 END
 $tenantfair_admissions$;
+
+-- The same by tenant and queue, for the queues in which tenants have a rate. The picks must not be leased yet.
+CREATE OR REPLACE FUNCTION tenantfair_rated_admissions(p_picks tenantfair_pick[], p_policy tenantfair_policy)
+    RETURNS jsonb
+    LANGUAGE plpgsql
+    STABLE
+AS $tenantfair_rated_admissions$
+BEGIN
+    RETURN (
+        SELECT jsonb_object_agg(scope_key, queues)
+        FROM (
+            SELECT scope_key, jsonb_object_agg(queue_name, admitted) AS queues
+            FROM (
+                SELECT run.scope_key, run.queue_name, count(*) AS admitted FROM tenantfair_run AS run
+                WHERE p_policy.queue_rates ? run.queue_name AND run.ctid = ANY (ARRAY (
+                    SELECT version FROM unnest(p_picks) WHERE work_class = 'queued_ready' AND NOT is_poison
+                ))
+                GROUP BY run.scope_key, run.queue_name
+            ) AS lane
+            GROUP BY scope_key
+        ) AS tenant
+    );
+END
+$tenantfair_rated_admissions$;
 
 -- Spends the tokens of the parents for the runs that their members admitted.
 CREATE OR REPLACE FUNCTION tenantfair_charge_groups(

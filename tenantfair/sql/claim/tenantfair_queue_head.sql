@@ -16,7 +16,12 @@ AS $tenantfair_queue_head$
                 PARTITION BY lane.queue_name ORDER BY lane.priority DESC, run.wake_at, run.id ROWS CURRENT ROW
             ) AS place_in_queue
         FROM (
-            SELECT lane.*, tenantfair_queue_room(p_scope, lane.queue_name, p_policy) AS room
+            SELECT lane.*, least(
+                tenantfair_queue_room(p_scope, lane.queue_name, p_policy),
+                CASE WHEN p_policy.queue_rates ? lane.queue_name
+                    THEN (tenantfair_queue_tokens(p_scope, lane.queue_name, p_policy, p_request.now)).room
+                END
+            ) AS room
             FROM tenantfair_lane_heads(p_scope) AS lane
             WHERE lane.wake_at <= p_request.now
                 AND coalesce(lane.queue_name = ANY (p_request.queues), NOT p_policy.queue_limits ? lane.queue_name)

@@ -47,6 +47,7 @@ broken AS (
         || ', rate ' || coalesce(policy.rate, 'null')
         || ', burst ' || coalesce(policy.burst::text, 'null')
         || ', queue caps ' || left(policy.queue_caps::text, 200)
+        || coalesce(', queue rates ' || left(nullif(policy.queue_rates, '{}')::text, 200), '')
         || ', paused queues ' || left(policy.paused_queues::text, 200)
         || CASE WHEN policy.initialized_at IS NULL THEN ', not initialised' ELSE ', initialised' END
     FROM tenantfair_policy AS policy
@@ -67,6 +68,7 @@ broken AS (
         AND tenantfair_rate_is_well_formed(policy.rate, policy.rate_micros, policy.burst)
         AND jsonb_typeof(policy.paused_queues) = 'array'
         AND tenantfair_queue_caps_are_well_formed(policy.queue_caps)
+        AND tenantfair_queue_rates_are_well_formed(policy.queue_rates, false)
     ) IS NOT TRUE
     UNION ALL
     SELECT

@@ -27,9 +27,11 @@ scopes AS (
         part.group_key,
         part.max_backlog,
         part.queue_caps,
+        part.queue_rates,
         part.weight BETWEEN 1 AND 256
             AND tenantfair_rate_is_well_formed(part.rate, part.rate_micros, part.burst)
             AND tenantfair_queue_caps_are_well_formed(part.queue_caps)
+            AND tenantfair_queue_rates_are_well_formed(part.queue_rates, true)
             AND part.group_key IS NOT DISTINCT FROM parent.group_key AS has_valid_options,
         part.partition_version,
         part.admission_epoch,
@@ -109,6 +111,7 @@ broken AS (
                 || ', parent ' || quote_nullable(nullif(scopes.group_key, scopes.scope_key))
                 || coalesce(', backlog quota ' || scopes.max_backlog, '')
                 || coalesce(', queue caps ' || left(scopes.queue_caps::text, 200), '')
+                || coalesce(', queue rates ' || left(scopes.queue_rates::text, 200), '')
                 || ', version ' || scopes.partition_version
                 || ', epoch ' || scopes.admission_epoch
             ),

@@ -110,6 +110,10 @@ AS $tenantfair_holding_limit$
             tenantfair_queue_cap(p_tenant.queue_caps, p_run.queue_name, (p_policy.queue_caps -> p_run.queue_name)::integer),
             'infinity'
         WHERE tenantfair_queue_room(p_run.scope_key, p_run.queue_name, p_policy) = 0
+        UNION ALL
+        SELECT 5, rated.reason, 'queue', NULL, rated.opens_at
+        FROM tenantfair_queue_tokens(p_run.scope_key, p_run.queue_name, p_policy, p_now) AS rated
+        WHERE p_policy.queue_rates ? p_run.queue_name
     ) AS held (rank, reason, owner, cap, opens_at)
     -- An admitted run has its slot and needs no token.
     WHERE held.reason = 'paused' OR held.reason IS NOT NULL AND p_run.tenant_admitted_at IS NULL
@@ -156,7 +160,7 @@ $tenantfair_slots_used$;
 -- How many of its tenant's runs a claim wants before this one; p_limit stands for that many or more.
 --
 -- The claim lists only the runs that have room. So it is asked as if the limits on this run were lifted: they delay
--- the runs ahead just as much. The caps of other queues stay, because the run passes what they hold back.
+-- the runs ahead just as much. The limits of other queues stay, because the run passes what they hold back.
 CREATE OR REPLACE FUNCTION tenantfair_runs_ahead(
     p_run tenantfair_run, p_tenant tenantfair_partition, p_policy tenantfair_policy, p_request tenantfair_request,
     p_limit integer
@@ -173,6 +177,7 @@ BEGIN
     p_tenant.rate_micros := NULL;
     p_policy.rate_micros := NULL;
     p_policy.queue_caps := p_policy.queue_caps - p_run.queue_name;
+    p_policy.queue_rates := p_policy.queue_rates - p_run.queue_name;
     -- A run near the head of a long queue is found without reading p_limit rows.
     FOREACH v_share IN ARRAY ARRAY[least(64, p_limit), p_limit] LOOP
         SELECT candidate.ordinality - 1 INTO v_ahead

@@ -7,6 +7,7 @@ SELECT coalesce(
         WHEN wait.cause = 'at_cap' AND shared.entry ? 'cap'
             AND (NOT wait.has_let_go OR (shared.entry -> 'cap')::integer <= coalesce(tenant.max_active, policy.max_active))
             THEN 'queue_limit'
+        WHEN wait.cause = 'rate_limited' AND wait.has_let_go AND policy.queue_rates ? wait.queue_name THEN 'queue'
         WHEN wait.cause = 'rate_limited' AND shared.entry ? 'rate'
             AND (NOT wait.has_let_go OR coalesce(tenant.rate, policy.rate) IS NULL)
             THEN 'queue_limit'

@@ -42,18 +42,23 @@ tenant AS MATERIALIZED (
 ),
 lane AS MATERIALIZED (
     SELECT
-        tenant.*, lane.queue_name, lane.priority,
-        tenantfair_queue_room(tenant.scope_key, lane.queue_name, policy.stored) AS queue_room,
+        tenant.*, lane.queue_name, lane.priority, rated.opens_at AS queue_token_at,
+        least(tenantfair_queue_room(tenant.scope_key, lane.queue_name, policy.stored), rated.room) AS queue_room,
         count(*) OVER (PARTITION BY tenant.scope_key) AS lanes
     FROM tenant
     CROSS JOIN policy
     CROSS JOIN LATERAL (SELECT * FROM tenantfair_lanes(tenant.scope_key) OFFSET 0) AS lane
+    LEFT JOIN LATERAL (
+        SELECT * FROM tenantfair_queue_tokens(tenant.scope_key, lane.queue_name, policy.stored, policy.now, %(ahead)s::bigint)
+        WHERE (policy.stored).queue_rates ? lane.queue_name
+        OFFSET 0
+    ) AS rated ON true
     WHERE lane.wake_at <= policy.now AND NOT (policy.stored).paused_queues ? lane.queue_name
 ),
 due AS MATERIALIZED (
     SELECT
         lane.scope_key, lane.queue_name, head.unpaused AS runs, lane.group_key,
-        lane.room AS tenant_room, lane.group_room, lane.queue_room, lane.token_at,
+        lane.room AS tenant_room, lane.group_room, lane.queue_room, greatest(lane.token_at, lane.queue_token_at) AS token_at,
         head.seen = reach.depth AND head.unpaused < reach.needed AS is_cut
     FROM lane
     CROSS JOIN policy

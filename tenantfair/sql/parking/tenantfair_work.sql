@@ -42,16 +42,22 @@ AS $tenantfair_tenant_work$
         true,
         lane.queue_name,
         lane.wake_at,
-        CASE WHEN lane.room = 0 THEN 'infinity' ELSE greatest(lane.wake_at, own.opens_at) END,
+        CASE WHEN lane.room = 0 THEN 'infinity' ELSE greatest(lane.wake_at, own.opens_at, lane.token_at) END,
         CASE
             WHEN own.reason = 'paused' OR p_policy.paused_queues ? lane.queue_name THEN 'paused'
             WHEN lane.room = 0 THEN 'at_cap'
+            WHEN own.reason IS NULL AND lane.token_at > p_now THEN 'rate_limited'
             ELSE own.reason
         END,
         NULL::timestamptz
     FROM (SELECT * FROM tenantfair_admission(p_tenant, p_policy, p_now) OFFSET 0) AS own
     CROSS JOIN (
-        SELECT lane.*, tenantfair_queue_room(p_tenant.scope_key, lane.queue_name, p_policy) AS room
+        SELECT
+            lane.*,
+            tenantfair_queue_room(p_tenant.scope_key, lane.queue_name, p_policy) AS room,
+            CASE WHEN p_policy.queue_rates ? lane.queue_name
+                THEN (tenantfair_queue_tokens(p_tenant.scope_key, lane.queue_name, p_policy, p_now)).opens_at
+            END AS token_at
         FROM tenantfair_lanes(p_tenant.scope_key) AS lane
         OFFSET 0
     ) AS lane

@@ -12,6 +12,7 @@ CREATE OR REPLACE FUNCTION tenantfair_set_aside(p_run_id uuid, p_due_at timestam
 AS $tenantfair_set_aside$
 DECLARE
     v_scope text;
+    v_queue text;
 BEGIN
     UPDATE tenantfair_run
     SET
@@ -28,10 +29,10 @@ BEGIN
     WHERE run_id = p_run_id AND claim_token IS NOT NULL AND (started_at >= expires_at) IS NOT TRUE
         -- The caller's snapshot is from before it had locked the policy.
         AND tenantfair_paused_tasks() ? task_path
-    RETURNING scope_key INTO v_scope;
+    RETURNING scope_key, queue_name INTO v_scope, v_queue;
     -- The other classes were admitted, and charged, by an earlier claim.
     IF FOUND AND p_work_class = 'queued_ready' THEN
-        PERFORM tenantfair_refund(v_scope);
+        PERFORM tenantfair_refund(v_scope, v_queue);
     END IF;
     RETURN v_scope IS NOT NULL;
 END
@@ -56,13 +57,14 @@ AS $tenantfair_paused_tasks$
     SELECT coalesce((SELECT paused_tasks FROM tenantfair_policy WHERE id = 1 AND admission_mode = 'tenant_fair'), '[]')
 $tenantfair_paused_tasks$;
 
--- Gives back the token that the calling claim has charged to a tenant and to its group. The claim holds both rows.
-CREATE OR REPLACE FUNCTION tenantfair_refund(p_scope text)
+-- Gives back the tokens that the calling claim has charged to a tenant and to its group. The claim holds both rows.
+CREATE OR REPLACE FUNCTION tenantfair_refund(p_scope text, p_queue text)
     RETURNS void
     LANGUAGE plpgsql
 AS $tenantfair_refund$
 DECLARE
-    c_default CONSTANT bigint := (SELECT rate_micros FROM tenantfair_policy WHERE id = 1);
+    c_policy  CONSTANT tenantfair_policy := (SELECT policy FROM tenantfair_policy AS policy WHERE id = 1);
+    c_default CONSTANT bigint := c_policy.rate_micros;
     c_parent  CONSTANT text := (SELECT group_key FROM tenantfair_partition WHERE scope_key = p_scope);
 BEGIN
     -- The default rate applies to a parent's own runs only.
@@ -70,5 +72,8 @@ BEGIN
     SET bucket_empty_at = bucket_empty_at - coalesce(rate_micros, c_default) * interval '1 microsecond'
     WHERE scope_key = ANY (ARRAY[p_scope, c_parent])
         AND (rate_micros IS NOT NULL OR scope_key = p_scope AND c_default IS NOT NULL);
+    UPDATE tenantfair_partition AS part
+    SET queue_buckets = tenantfair_spend_in_queues(part, c_policy, '-infinity', jsonb_build_object(p_queue, -1))
+    WHERE scope_key = p_scope AND c_policy.queue_rates ? p_queue AND queue_buckets ? p_queue;
 END
 $tenantfair_refund$;

@@ -41,6 +41,8 @@ SELECT
     partition.max_backlog,
     partition.queue_caps::text,
     policy.queue_caps::text AS default_queue_caps,
+    partition.queue_rates::text,
+    policy.queue_rates::text AS default_queue_rates,
     (
         SELECT jsonb_object_agg(queue_name, total)::text
         FROM (

@@ -10,7 +10,9 @@ BEGIN
     IF TG_RELID <> 'tenantfair_partition'::regclass::oid THEN
         RAISE EXCEPTION '% fires for tenantfair_partition alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
-    IF NEW.weight NOT BETWEEN 1 AND 256 OR NOT tenantfair_rate_is_well_formed(NEW.rate, NEW.rate_micros, NEW.burst) THEN
+    IF NEW.weight NOT BETWEEN 1 AND 256 OR NOT tenantfair_rate_is_well_formed(NEW.rate, NEW.rate_micros, NEW.burst)
+        OR NOT tenantfair_queue_rates_are_well_formed(NEW.queue_rates, true)
+    THEN
         RAISE EXCEPTION 'a weight is 1..256, a burst is 1..100000, and a rate comes with its microseconds per token'
             USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_partition_options', TABLE = 'tenantfair_partition';
     END IF;
@@ -37,7 +39,7 @@ END
 $tenantfair_partition_changed$;
 
 CREATE OR REPLACE TRIGGER tenantfair_partition_changed
-    AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog, queue_caps
+    AFTER INSERT OR UPDATE OF max_active, weight, rate, rate_micros, burst, paused, group_key, max_backlog, queue_caps, queue_rates
     ON tenantfair_partition
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_partition_changed();

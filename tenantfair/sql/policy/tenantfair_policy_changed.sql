@@ -18,8 +18,9 @@ BEGIN
         OR NOT tenantfair_rate_is_well_formed(NEW.rate, NEW.rate_micros, NEW.burst)
         OR jsonb_typeof(NEW.paused_queues) <> 'array'
         OR NOT tenantfair_queue_caps_are_well_formed(NEW.queue_caps)
+        OR NOT tenantfair_queue_rates_are_well_formed(NEW.queue_rates, false)
     THEN
-        RAISE EXCEPTION 'the share, the lease recovery, the default rate, the paused queues or the queue caps are not valid'
+        RAISE EXCEPTION 'the share, the lease recovery, the default rate, the paused queues, the queue caps or the queue rates are not valid'
             USING ERRCODE = 'check_violation', CONSTRAINT = 'tenantfair_policy_options', TABLE = 'tenantfair_policy';
     END IF;
     -- As text: an operator for varchar that another role creates in this schema would run as the owner.
@@ -29,8 +30,8 @@ BEGIN
         CROSS JOIN tenantfair_turn_of(ring.scope_key) AS turn
         WHERE ring.in_ring;
         PERFORM tenantfair_enlist(ring.scope_key) FROM tenantfair_schedule AS ring WHERE ring.in_ring;
-    ELSIF (NEW.max_active, NEW.rate_micros, NEW.burst, NEW.queue_caps)
-        IS DISTINCT FROM (OLD.max_active, OLD.rate_micros, OLD.burst, OLD.queue_caps)
+    ELSIF (NEW.max_active, NEW.rate_micros, NEW.burst, NEW.queue_caps, NEW.queue_rates)
+        IS DISTINCT FROM (OLD.max_active, OLD.rate_micros, OLD.burst, OLD.queue_caps, OLD.queue_rates)
         OR jsonb_typeof(OLD.paused_queues) <> 'array'
     THEN
         v_queues := '[""]';
@@ -54,7 +55,7 @@ $tenantfair_policy_changed$;
 
 CREATE OR REPLACE TRIGGER tenantfair_policy_changed
     AFTER INSERT OR UPDATE OF
-        admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps, lease_recovery
+        admission_mode, max_active, share, rate, rate_micros, burst, paused_queues, queue_caps, queue_rates, lease_recovery
     ON tenantfair_policy
     FOR EACH ROW
     EXECUTE FUNCTION tenantfair_policy_changed();

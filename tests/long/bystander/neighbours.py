@@ -26,14 +26,14 @@ IN_THREADS = ("defaults", "loop")
 TABLE = {}
 
 
-def row(function=None, *, flags=(), restarts=None):
-    """Add a row, whose worker gets `flags`.
+def row(function=None, *, flags=(), keys=None, restarts=None):
+    """Add a row, whose worker gets `flags`, and `keys` in its settings.
 
     `restarts` has the set-ups in which other runs may start again, each with the manual's words for that.
     """
     if function is None:
-        return partial(row, flags=flags, restarts=restarts)
-    function.flags, function.restarts = flags, restarts or {}
+        return partial(row, flags=flags, keys=keys, restarts=restarts)
+    function.flags, function.keys, function.restarts = flags, keys or {}, restarts or {}
     TABLE[function.__name__] = function
     return function
 
@@ -180,6 +180,13 @@ def uses_keys_priorities_and_delays(scene):
     ):
         flood(scene.size, work, scene.never, each=options)
     scene.until_starts(scene.lent)
+
+
+@row(keys={"QUEUE_RATES": {"default": {"rate": "1000/s", "burst": 1000}}})
+def waits_for_its_rate_in_a_queue(scene):
+    policy.configure(NEIGHBOUR, queue_rates={"default": {"rate": "1/h", "burst": 1}})
+    flood(scene.size, work)
+    scene.until_completions(1)
 
 
 @row

@@ -105,6 +105,7 @@ def scene(setup, neighbour, settings, tmp_path, refused_role, monkeypatch):  # n
     monkeypatch.setenv("PROCESS_LIMITED_ROLE", refused_role)
     with closing(Scene(tmp_path, *(COLUMNS | VARIANTS)[setup])) as scene:
         scene.settings, scene.role = "tests.long.bystander.settings", refused_role
+        scene.tenantfair |= TABLE[neighbour].keys
         settings.TENANTFAIR = scene.tenantfair
         for framework in frameworks.enabled().values():
             framework.ready()

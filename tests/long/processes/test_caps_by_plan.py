@@ -2,6 +2,8 @@
 
 import json
 from collections import Counter
+from datetime import timedelta
+from itertools import pairwise
 
 from tests.long.processes.stage import until
 from tests.long.processes.test_queue_limits import service  # noqa: F401 - a fixture
@@ -41,3 +43,24 @@ def test_free_gets_one_export_and_pro_three_while_both_get_their_mail(make_stage
     service.is_open.set()
     stage.until_all("completed")
     assert service.peak == 6
+
+
+def test_free_and_pro_sync_at_their_own_rates_while_both_get_their_mail(make_stage):
+    stage = make_stage(DEFAULT_MAX_ACTIVE_RUNS=10, QUEUE_RATES={"sync": "1/h"})
+    stage.start_worker(), stage.start_worker()
+    assert stage.manage("tenantfair_caps", "configure", "pro", "--queue-rates=sync=5/s").returncode == 0
+    stage.query(
+        "INSERT INTO tenantfair_run (run_id, tenant_id, task_path, queue_name, wake_at)"
+        " SELECT gen_random_uuid(), tenant, 'tests.long.processes.tasks.quick', 'sync', now()"
+        " FROM unnest(ARRAY['free', 'pro']) AS tenant, generate_series(1, 100)"
+    )
+
+    def starts(tenant):
+        sql = "SELECT started_at FROM tenantfair_run WHERE (tenant_id, queue_name) = (%s, 'sync')"
+        return sorted(row["started_at"] for row in stage.query(f"{sql} AND started_at IS NOT NULL", tenant))
+
+    until(lambda: len(starts("pro")) >= 10, "pro syncs")
+    stage.until_completed(*stage.enqueue("quick", tenant="free"), *stage.enqueue("quick", tenant="pro"))
+
+    assert len(starts("free")) == 1
+    assert min(later - earlier for earlier, later in pairwise(starts("pro"))) >= timedelta(milliseconds=200)

@@ -240,7 +240,12 @@ class Trial(TrialClaims):
         with self.rolled_back():
             self.pause_others()
             self.lift_limits(
-                {name: cap for name, cap in self.policy.queue_caps.items() if name != run.queue_name}
+                queue_caps={
+                    name: cap for name, cap in self.policy.queue_caps.items() if name != run.queue_name
+                },
+                queue_rates={
+                    name: each for name, each in self.policy.queue_rates.items() if name != run.queue_name
+                },
             )
             if run.turn != run.scope_key:
                 self.postpone("scope_key = %s", run.turn)
@@ -248,9 +253,9 @@ class Trial(TrialClaims):
         assert before is not None
         own = [row for row in before if row.scope_key == run.scope_key]
         # Poison frees a slot in a capped queue. A worker with more queues than its peers sees more runs.
-        if (self.policy.queue_caps and any(row.is_poisoned for row in own)) or any(
-            queues != self.queues for queues, _ in self.serving
-        ):
+        if (
+            (self.policy.queue_caps or self.policy.queue_rates) and any(row.is_poisoned for row in own)
+        ) or any(queues != self.queues for queues, _ in self.serving):
             assert len(own) >= self.found.ahead
         else:
             assert len(own) == self.found.ahead

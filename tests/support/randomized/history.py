@@ -27,6 +27,8 @@ MIXES = (
     (1, 0, 3, 0, 8, 4, 3, 2),
     (5, 4, 3, 4, 2, 1, 1, 1),
 )
+SLOW = {"rate": "6/m", "rate_micros": 10**7}
+FAST = {"rate": "3/s", "rate_micros": 333_334, "burst": 3}
 QUEUE_LIMITS = (
     {},
     {"mail": {"cap": 3}},
@@ -80,6 +82,8 @@ class History:
             self.options |= {"queues", "queue limits"}
         # One history in four switches between automatic and manual recovery at its writes.
         self.recoveries = cycle(("manual", "manual", "automatic")) if seed % 4 == 3 else None
+        # One in three has rates in queues. They are drawn apart, so that a seed keeps the rest of its history.
+        self.rate_chance = random.Random(seed) if seed % 3 == 0 else None
         self.mix = chance.choice(MIXES)
         self.scopes: list[str] = []
         self.groups: dict[str, str | None] = {}
@@ -231,12 +235,15 @@ class History:
         rate, micros = self.pick("rates", (None, None), ("1/s", 10**6), ("6/m", 10**7), ("3/s", 333_334))
         return {"rate": rate, "rate_micros": micros, "burst": self.pick("rates", None, 2, 5)}
 
+    def queue_rates(self, *choices: dict[str, Any]) -> dict[str, Any]:
+        return {"queue_rates": Jsonb(self.rate_chance.choice(choices))} if self.rate_chance else {}
+
     def policy_edits(self) -> list[dict[str, Any]]:
         limits = 2 if "queue limits" in self.options else 0
         return [
             {"max_active": self.chance.choice((1, 2, 3, 5, 10, 2**31 - 1, 2**31 - 1))},
             {"share": self.pick("slots", "starts", "slots", "slots", "slots")},
-            self.rate(),
+            self.rate() | self.queue_rates({}, {"mail": SLOW}, {"default": FAST, "video": SLOW}),
             {"paused": self.pick("pauses", *[False] * 9, True)},
             {"paused_queues": Jsonb(self.pick("pauses", [], [], [], ["mail"], ["default", "video"]))},
             {"queue_caps": Jsonb(self.pick("queues", {}, {"mail": 1}, {"default": 2, "video": 3}))},
@@ -261,7 +268,7 @@ class History:
             {"weight": self.pick("weights", 1, 2, 3, 10, 256)},
             {"paused": self.pick("pauses", False, False, True)},
             {"queue_caps": self.pick("queues", None, Jsonb({"mail": 3}), Jsonb({"default": 1, "video": 5}))},
-            self.rate(),
+            self.rate() | self.queue_rates({}, {"mail": FAST}, {"default": {"burst": 1}}),
         ]
         edit = {name: value for each in self.chance.sample(edits, 2) for name, value in each.items()}
         self.claim_domain.options(scope, **edit)

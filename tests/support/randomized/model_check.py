@@ -180,7 +180,7 @@ class Checker:
             )
             assert row.queue_name not in before.paused_queues
             if row.work_class == "queued_ready" and row.claim_token is not None and run not in late:
-                spent.update([("tenant", row.scope_key), ("group", parent)])
+                spent.update([("tenant", row.scope_key), ("group", parent), (row.queue_name, row.scope_key)])
             if row.queue_name in before.queue_limits and row.claim_token is not None:
                 self.met["limited"] += 1
                 spent["queue", row.queue_name] += run not in late
@@ -285,5 +285,8 @@ def rates_of(domain: model.Domain) -> Iterator[tuple[tuple[str, str], tuple[time
         burst = tenant.burst or domain.burst or 1
         if interval := tenant.interval or domain.interval:
             yield ("tenant", scope), (interval, burst)
+        for queue in domain.queue_rates:
+            rate = domain.queue_rate(scope, queue)
+            yield (queue, scope), (rate.interval, rate.burst)
         if tenant.group == scope and tenant.interval:
             yield ("group", scope), (tenant.interval, burst)

@@ -17,7 +17,8 @@ _TENANTS = """
     SELECT
         scope_key, ring_position, max_active, weight, rate_micros * interval '1 microsecond', burst,
         paused, group_key, scope_key = ANY (%s), admission_epoch, bucket_empty_at, member_turn, lent_at,
-        joined_turn, coalesce(queue_turns, '{}'), coalesce(queue_caps, '{}')
+        joined_turn, coalesce(queue_turns, '{}'), coalesce(queue_caps, '{}'), coalesce(queue_rates, '{}'),
+        coalesce(queue_buckets, '{}')
     FROM tenantfair_partition JOIN tenantfair_schedule USING (scope_key)
 """
 _ROWS = """
@@ -56,7 +57,10 @@ def read_domain(
     )
     tenants = _tuples(session, _TENANTS, list(locked_scopes))
     return model.Domain(
-        tenants={scope: model.Tenant(*rest, _by_set(turns), caps) for scope, *rest, turns, caps in tenants},
+        tenants={
+            scope: model.Tenant(*rest, _by_set(turns), caps, _rates(rates), _times(buckets))
+            for scope, *rest, turns, caps, rates, buckets in tenants
+        },
         rows=[model.Row(*row) for row in _tuples(session, _ROWS, list(locked_runs))],
         cap=policy.max_active,
         interval=policy.token,
@@ -64,13 +68,14 @@ def read_domain(
         paused=policy.paused,
         paused_queues=policy.paused_queues,
         queue_caps=policy.queue_caps,
+        queue_rates=_rates(policy.queue_rates),
         share=policy.share,
         budget=policy.scan_budget,
         max_attempts=policy.max_attempts,
         lease_recovery=policy.lease_recovery,
         cursors=cursors,
         queue_limits={name: _queue_limit(**limit) for name, limit in policy.queue_limits.items()},
-        queue_buckets={name: datetime.fromisoformat(at) for name, at in policy.queue_buckets.items()},
+        queue_buckets=_times(policy.queue_buckets),
         alarms=[model.Nudge(*row) for row in _tuples(session, _ALARMS)],
         queue_order=[own and frozenset(own) for _, own in map(json.loads, policy.queue_order)],
         places=sorted(model.Place(*row) for row in _tuples(session, _PLACES)),
@@ -93,6 +98,18 @@ def read_due_alarms(
 
 def _queue_limit(cap: int | None = None, rate_micros: int = 0, burst: int = 1, **_: Any) -> model.QueueLimit:
     return model.QueueLimit(cap, timedelta(microseconds=rate_micros) or None, burst)
+
+
+def _rates(rates: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    def parts(rate_micros: int = 0, burst: int = 0, **_: Any) -> dict[str, Any]:
+        given = {"interval": timedelta(microseconds=rate_micros), "burst": burst}
+        return {name: value for name, value in given.items() if value}
+
+    return {queue: parts(**rate) for queue, rate in rates.items()}
+
+
+def _times(buckets: dict[str, str]) -> dict[str, datetime]:
+    return {queue: datetime.fromisoformat(at) for queue, at in buckets.items()}
 
 
 def _by_set(turns: dict[str, int]) -> dict[frozenset[str], int]:

@@ -112,11 +112,10 @@ class TrialClaims:
         for scope in {run.scope_key, run.turn} - {kept}:
             self.claim_domain.options(scope, paused=False)
 
-    def lift_limits(self, queue_caps: dict[str, int] | None = None) -> None:
-        """Remove the caps and rates of the run's tenant and group, and leave only the given queue caps."""
-        self.claim_domain.options(
-            max_active=NO_CAP, queue_caps=Jsonb(queue_caps or {}), rate=None, rate_micros=None, burst=None
-        )
+    def lift_limits(self, **in_queues: dict[str, Any]) -> None:
+        """Remove the limits of the run's tenant and group, but for the given caps and rates in queues."""
+        kept = {name: Jsonb(in_queues.get(name, {})) for name in ("queue_caps", "queue_rates")}
+        self.claim_domain.options(max_active=NO_CAP, rate=None, rate_micros=None, burst=None, **kept)
         self.db.execute(
             "UPDATE tenantfair_partition SET max_active = NULL, rate = NULL, rate_micros = NULL, burst = NULL"
             " WHERE scope_key IN (%s, %s)",

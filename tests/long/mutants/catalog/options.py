@@ -145,6 +145,18 @@ MUTANTS = (
         "doctor/test_scheduling.py::test_debt_in_a_queue_goes_by_the_tenants_own_cap_while_that_is_active",
     ),
     Mutant(
+        "queue-rate",
+        "A tenant's rate in a queue holds its runs there.",
+        SqlFunction("tenantfair_queue_head", "p_policy.queue_rates ? lane.queue_name", "false"),
+        "policy/test_queue_rates.py::test_each_tenant_has_its_own_rate_and_its_other_queues_go_on",
+    ),
+    Mutant(
+        "queue-rate-spent",
+        "A start spends a token of its tenant's rate in the queue.",
+        SqlFunction("tenantfair_lease_picks", "v_rated ? part.scope_key", "false"),
+        "policy/test_queue_rates.py::test_each_tenant_has_its_own_rate_and_its_other_queues_go_on",
+    ),
+    Mutant(
         "pause-domain",
         "No run starts while the domain is paused.",
         SqlFunction("tenantfair_run_call", "IF (p_call.policy).paused", "IF false"),

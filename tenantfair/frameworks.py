@@ -204,10 +204,8 @@ def default_concurrency(pool: Pool) -> int:
 
 def require_chosen_pool(concurrency: int | None = None, workers: int = 1) -> None:
     """Raise `ConfigurationError` if a number that may be meant for threads would start many processes."""
-    settings = get_settings()
-    if not _chooses_processes() or (concurrency is None and "CONCURRENCY" in settings.unset):
-        return
-    if (total := (concurrency or settings.concurrency) * workers) > _MOST_PROCESSES:
+    total = (concurrency or default_concurrency("processes")) * workers
+    if total > _MOST_PROCESSES and _chooses_processes():
         raise ConfigurationError(
             f"this project's tasks run in processes by default, so the concurrency would start {total} of"
             f' them. Set {SETTING}["POOL"] to "threads" or "processes"'

@@ -49,18 +49,34 @@ def advice(app: Celery, tasks: Sequence[Task]) -> Iterator[str]:
             added[task.name] = queue
     if added:
         yield _adding(app, "task_annotations", _literal(added))
-    given = getattr(settings, SETTING).get("QUEUE_LIMITS") or {}
-    limits = {
-        task.name: _plain(given.get(task.name, {})) | {"rate": _as_text(rate(task.rate_limit))}
-        for task in tasks
-    }
+    if not app.conf.task_create_missing_queues:
+        yield from _declaring(app, [task.name for task in tasks if task.name not in app.amqp.queues])
+    given, limits = getattr(settings, SETTING).get("QUEUE_LIMITS") or {}, {}
+    for task in tasks:
+        limits[task.name] = _plain(given.get(task.name, {})) | {"rate": _as_text(rate(task.rate_limit))}
+        limits[task.name].pop("burst", None)
     yield f'TENANTFAIR["QUEUE_LIMITS"] {"|=" if given else "="} {_literal(limits)}'
 
 
+def _declaring(app: Celery, names: Sequence[str]) -> Iterator[str]:
+    """Yield the statements that add these queues to `task_queues`."""
+    place, declared = _place(app, "task_queues"), app.conf.task_queues
+    if names and declared and isinstance(declared, dict):
+        yield _adding(app, "task_queues", _literal({name: {} for name in names}))
+    elif names:
+        # The default queue exists only while no other is declared.
+        others = f"*{place}" if declared else f"Queue({_literal(app.conf.task_default_queue)})"
+        added = ", ".join(f"Queue({name}, routing_key={name})" for name in map(_literal, names))
+        yield f"from kombu import Queue\n{place} = [{others}, {added}]"
+
+
 def _place(app: Celery, name: str) -> str:
-    """Return where the project sets this: in Django's settings, unless it has done so on the app."""
+    """Return where to set this: in Django's settings if the app reads them, unless it is set on the app."""
     setting = f"CELERY_{name.upper()}"
-    return f"app.conf.{name}" if app.conf.get(name) and not hasattr(settings, setting) else setting
+    is_read = (app.namespace or "").rstrip("_") == "CELERY" and "INSTALLED_APPS" in app.conf
+    return (
+        setting if is_read and (hasattr(settings, setting) or not app.conf.get(name)) else f"app.conf.{name}"
+    )
 
 
 def _adding(app: Celery, name: str, entries: str) -> str:
@@ -87,7 +103,9 @@ def _literal(value: object) -> str:
 
 
 def _is_kept(app: Celery, task: Task) -> bool:
-    if (given := get_settings().queue_limits.get(known_queue(app, task) or "", {}).get("rate")) is None:
+    limit = get_settings().queue_limits.get(known_queue(app, task) or "", {})
+    # Celery's bucket holds one token.
+    if (given := limit.get("rate")) is None or (limit.get("burst") or 1) > 1:
         return False
     wanted = rate(task.rate_limit)
     # No queue can be slower than one start a day.

@@ -26,7 +26,7 @@ def size(settings, celery_project):
     ("keys", "flags", "expected"),
     [
         ({}, {}, ("processes", 8)),
-        ({}, {"processes": 3}, ("processes", 8)),
+        ({}, {"processes": 2}, ("processes", 8)),
         ({"CONCURRENCY": 20}, {}, ("processes", 20)),
         ({"CONCURRENCY": 100}, {"concurrency": 4}, ("processes", 4)),
         ({"CONCURRENCY": 100}, {"pool": "threads"}, ("threads", 100)),
@@ -50,6 +50,16 @@ def test_the_default_is_eight_processes_and_a_choice_keeps_its_size(size, keys, 
 def test_many_processes_need_a_chosen_pool(size, keys, flags):
     with pytest.raises(ConfigurationError, match=r'would start 21 of them\. Set TENANTFAIR\["POOL"\]'):
         size(keys, **flags)
+
+
+def test_the_default_number_counts_for_each_of_several_workers(size):
+    assert (
+        size({}, processes=2)
+        == size({"POOL": "processes", "CONCURRENCY": 8}, processes=8)
+        == ("processes", 8)
+    )
+    with pytest.raises(ConfigurationError, match="would start 24 of them"):
+        size({}, processes=3)
 
 
 @pytest.mark.parametrize(("keys", "is_refused"), [({}, True), ({"POOL": "threads"}, False)])

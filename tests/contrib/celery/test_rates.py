@@ -4,6 +4,7 @@ import pytest
 from celery import Celery
 from django.core.management import call_command
 from django.core.management.base import SystemCheckError
+from kombu import Queue
 
 from tenantfair import runs
 from tenantfair.contrib.celery.checks import check_app
@@ -24,8 +25,9 @@ app = None
 def define(celery_project, monkeypatch):
     """Return a function that makes the project's app anew, and returns its task."""
 
-    def define(options, **conf):
+    def define(options, source="django.conf:settings", namespace="CELERY", **conf):
         monkeypatch.setitem(globals(), "app", made := Celery(broker="tenantfair://", set_as_current=False))
+        made.config_from_object(source, namespace=namespace)
         made.conf.update(conf)
         return made.task(name="shop.sync", shared=False, **options)(sync)
 
@@ -72,13 +74,13 @@ def test_the_printed_settings_keep_the_projects_other_entries(define, settings, 
     settings.CELERY_TASK_ROUTES = routes = routes.copy() if isinstance(routes, dict) else routes
     settings.CELERY_TASK_ANNOTATIONS = annotations = {name: {"rate_limit": "6/h", "acks_late": True}}
     settings.TENANTFAIR = ours = settings.TENANTFAIR | {"QUEUE_LIMITS": {"mail": {"cap": 2}}}
-    define(options, task_routes=routes, task_annotations=annotations)
+    define(options)
 
     found = printed_settings(CELERY_TASK_ROUTES=routes, CELERY_TASK_ANNOTATIONS=annotations, TENANTFAIR=ours)
 
-    task = define(
-        options, task_routes=found["CELERY_TASK_ROUTES"], task_annotations=found["CELERY_TASK_ANNOTATIONS"]
-    )
+    settings.CELERY_TASK_ROUTES = found["CELERY_TASK_ROUTES"]
+    settings.CELERY_TASK_ANNOTATIONS = found["CELERY_TASK_ANNOTATIONS"]
+    task = define(options)
     assert (errors(), task.acks_late, ours["QUEUE_LIMITS"]["mail"]) == ([], True, {"cap": 2})
     assert app.amqp.router.route({}, "post.mail")["queue"].name == "mail"
     assert runs.get(task.delay().id).queue_name == "shop.sync"
@@ -100,6 +102,8 @@ def test_routes_that_are_set_on_the_app_are_extended_there(define):
         ("0.01/h", {"rate": "1/d"}, True),
         ("7/m", {"rate": "8/m"}, False),
         ("7/m", {"cap": 1}, False),
+        ("7/m", {"rate": "7/m", "burst": 1}, True),
+        ("7/m", {"rate": "7/m", "burst": 2}, False),
     ],
 )
 def test_a_queue_that_is_no_faster_is_accepted(define, settings, wanted, limit, is_kept):
@@ -108,6 +112,43 @@ def test_a_queue_that_is_no_faster_is_accepted(define, settings, wanted, limit, 
 
     assert (not errors()) == is_kept
     assert not is_kept or work() == 0
+
+
+def test_the_printed_limit_has_no_burst(define, settings):
+    limits = {"QUEUE_LIMITS": {"shop.sync": {"cap": 2, "rate": "6/m", "burst": 50}}}
+    settings.TENANTFAIR = settings.TENANTFAIR | limits
+    define({"rate_limit": "6/m"}, task_routes={"shop.sync": "shop.sync"})
+
+    found = printed_settings(TENANTFAIR=limits)
+
+    assert found["TENANTFAIR"]["QUEUE_LIMITS"] == {"shop.sync": {"cap": 2, "rate": "6/m"}}
+
+
+@pytest.mark.parametrize(
+    ("source", "namespace"),
+    [("django.conf:settings", None), ("django.conf:settings", "JOBS"), ({}, "CELERY")],
+)
+def test_an_app_that_reads_no_celery_settings_of_djangos_gets_its_own_lines(define, source, namespace):
+    define({"rate_limit": "6/h"}, source, namespace)
+
+    assert "CELERY_TASK_ROUTES" not in printed_settings()
+    assert app.conf.task_routes == {"shop.sync": {"queue": "shop.sync"}}
+
+
+@pytest.mark.parametrize("queues", [None, [Queue("celery")], (Queue("celery"),), {"celery": {}}])
+def test_the_printed_settings_declare_the_queue_where_celery_creates_none(define, settings, queues):
+    settings.CELERY_TASK_CREATE_MISSING_QUEUES, settings.CELERY_TASK_QUEUES = False, queues
+    define({"rate_limit": "6/h"})
+
+    found = printed_settings(CELERY_TASK_QUEUES=queues)
+
+    settings.TENANTFAIR = settings.TENANTFAIR | found["TENANTFAIR"]
+    settings.CELERY_TASK_QUEUES = found["CELERY_TASK_QUEUES"]
+    settings.CELERY_TASK_ROUTES = found["CELERY_TASK_ROUTES"]
+    define({"rate_limit": "6/h"}).delay()
+    app.send_task("post.mail")
+    assert errors() == []
+    assert list(Run.objects.order_by("pk").values_list("queue_name", flat=True)) == ["shop.sync", "celery"]
 
 
 def test_the_error_stops_migrate(define):

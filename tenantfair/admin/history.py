@@ -38,6 +38,7 @@ _ACTIONS: Final = {
     "policy": gettext_lazy("changed the policy"),
     "limits": gettext_lazy("changed the limits"),
     "pause_reason": gettext_lazy("gave a reason for the pause"),
+    "pause_again": gettext_lazy("paused too"),
     "cancel_many": gettext_lazy("cancelled runs"),
     "retry_many": gettext_lazy("retried runs"),
     "run_now_many": gettext_lazy("made scheduled runs due"),

@@ -13,12 +13,14 @@ from tenantfair.db.plans import index_scans_only
 
 # The action of the entry that follows a pause and gives its reason.
 REASON: Final = "pause_reason"
+# The action of a pause that has no reason and comes on top of another, so that no trigger may record it.
+AGAIN: Final = "pause_again"
 # How many entries are read, shared among the tenants that are asked for.
 _ENTRIES_READ: Final = 1000
 
 
 class Origin(NamedTuple):
-    """The beginning of a pause, and each reason that was given for it since, after its author."""
+    """The beginning of a pause, and each author and reason since. A further pause may have no reason."""
 
     at: datetime
     actor: str
@@ -66,12 +68,17 @@ def _origin(entries: Sequence[_Entry], column: str, subject: Mapping[str, str]) 
         value = values.get(column) or ()
         return any(name in value for name in subject.values()) if subject else bool(value)
 
+    def end(values: Mapping[str, Any]) -> object:
+        return (values.get("queue_pause_ends") or {}).get(subject.get("queue")) or values.get("paused_until")
+
     # A task's pause of a queue may have no entry. The first reason then stands in for the beginning.
     origin, reasons = None, list[tuple[str, str]]()
     for entry in entries:
-        if entry.action == REASON and entry.after == {**subject, "reason": entry.after["reason"]}:
-            reasons.insert(0, (entry.actor, entry.after["reason"]))
+        if entry.action in (REASON, AGAIN) and {**entry.after, "reason": ""} == {**subject, "reason": ""}:
+            reasons.insert(0, (entry.actor, entry.after.get("reason", "")))
             origin = Origin(entry.at, entry.actor, tuple(reasons))
         elif is_paused(entry.after) != is_paused(entry.before):
             return Origin(entry.at, entry.actor, tuple(reasons)) if is_paused(entry.after) else origin
+        elif end(entry.after) != end(entry.before):
+            reasons.insert(0, (entry.actor, ""))
     return origin

@@ -5,9 +5,10 @@ from datetime import timedelta
 import pytest
 from django.contrib import admin
 
-from tenantfair import claim, policy, runs
-from tenantfair.models import Partition, PeriodicTask
+from tenantfair import audit, claim, policy, runs
+from tenantfair.models import AuditEntry, Partition, PeriodicTask
 from tests.support.admin_pages import (
+    POLICY_URL,
     act_on_tenants,
     is_missing,
     messages_of,
@@ -24,7 +25,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 ACME = partition_url("acme")
 PERIODIC = "/admin/tenantfair/periodictask/"
 RIGHTS = ("override_cap", "change_policy", "view_queue", "remove_tenant", "view_auditentry")
-RIGHTS += ("add_periodictask", "change_periodictask", "delete_periodictask")
+RIGHTS += ("view_task", "view_run", "add_periodictask", "change_periodictask", "delete_periodictask")
 SCHEDULE = {"tenant": "acme", "name": "sum", "task": "tests.support.tasks.add", "every": 60, "missed": "skip"}
 
 
@@ -73,6 +74,61 @@ def test_a_pause_that_the_list_did_not_show_is_resumed_only_after_a_question(ada
     assert pause() == (True, None)
     ada.post(partitions_url(), asked.fields)
     assert pause() == (False, None)
+
+
+QUEUES, TASKS = "/admin/tenantfair/queue/", "/admin/tenantfair/task/"
+IS_PAUSED = {
+    ACME: lambda: policy.inspect("acme").paused,
+    POLICY_URL: lambda: policy.get_default().paused,
+    QUEUES: lambda: bool(policy.get_default().paused_queues),
+    TASKS: lambda: bool(policy.get_default().paused_tasks),
+}
+
+
+def opened(client, url):
+    fields = page_of(client.get(url)).fields
+    return {name: values[0] for name, values in fields.items() if not name.startswith("_")}
+
+
+@pytest.mark.parametrize("url", IS_PAUSED)
+def test_a_second_pause_without_a_reason_outlasts_the_first_operators_older_resume(ada, bob, url):
+    bobs = opened(bob, url) | {"_pause": ""}
+    ada.post(url, opened(ada, url) | {"_pause": "", "reason": "maintenance"})
+    adas = opened(ada, url)
+    bob.post(url, bobs)
+    bob.post(url, bobs)
+
+    refused = ada.post(url, adas | {"_resume": ""}, follow=True)
+
+    assert "changed in the meantime" in refused.text
+    assert IS_PAUSED[url]()
+    assert "by ada. Also paused by bob. Reason: maintenance" in page_of(ada.get(url)).text
+    assert AuditEntry.objects.get(action="pause_again").actor == "bob"
+
+
+@pytest.mark.parametrize("url", IS_PAUSED)
+def test_a_pause_is_accepted_from_a_page_that_is_older_than_a_resume(ada, bob, url):
+    ada.post(url, opened(ada, url) | {"_pause": ""})
+    bobs = opened(bob, url)
+    ada.post(url, opened(ada, url) | {"_resume": ""})
+    assert not IS_PAUSED[url]()
+
+    assert bob.post(url, bobs | {"_pause": ""}).status_code == 302
+    assert IS_PAUSED[url]()
+
+
+@pytest.mark.parametrize("is_in_code", [False, True])
+@pytest.mark.parametrize("url", [ACME, QUEUES])
+def test_whoever_takes_the_end_from_a_pause_is_named(ada, bob, url, is_in_code):
+    ada.post(url, opened(ada, url) | {"_pause": "", "pause_for": "1h"})
+
+    if is_in_code:
+        with audit.acting_as("bob"):
+            policy.pause("acme") if url == ACME else policy.pause_queue("default")
+    else:
+        bob.post(url, opened(bob, url) | {"_pause": ""})
+
+    assert "by ada. Also paused by bob." in page_of(ada.get(url)).text
 
 
 def test_new_arguments_do_not_enable_a_periodic_task_that_was_disabled_meanwhile(ada, bob):

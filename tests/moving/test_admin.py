@@ -74,8 +74,9 @@ def test_a_removal_says_when_the_tenant_stays_on_another_database(east, hold_onl
     enqueue(using=east)
     client, url = person(*EVERYTHING, "remove_tenant"), f"{partitions_url()}acme/remove/?database=default"
 
-    assert f"is on the database {east}, and stays there" in page_of(client.get(url)).text
-    (message,) = messages_of(client.post(url, follow=True))
+    asked = page_of(client.get(url))
+    assert f"is on the database {east}, and stays there" in asked.text
+    (message,) = messages_of(client.post(url, asked.fields, follow=True))
 
     assert message == f"The tenant acme is still on {east}. Only its rows here were deleted."
     assert (Partition.objects.count(), len(ids_on(east))) == (0, 1)

@@ -84,7 +84,10 @@ def origin_text(access: Access, origin: Origin | None, *, is_of_tenant: bool) ->
     if not access.may_view(AuditEntry) or (access.is_limited and not is_of_tenant):
         return _("Paused %(span)s ago.") % facts
     texts = [_("Paused %(span)s ago by %(actor)s.") % facts]
-    for actor, reason in origin.reasons:
+    given = [each for each in origin.reasons if each[1]]
+    if others := sorted(dict(origin.reasons).keys() - dict(given).keys() - {origin.actor}):
+        texts[0] += " " + _("Also paused by %s.") % printable(", ".join(others))
+    for actor, reason in given:
         text = _("Reason: %(reason)s") if actor == origin.actor else _("Reason from %(actor)s: %(reason)s")
         texts.append(text % {"actor": printable(actor), "reason": reason})
     return f"{texts[0]} {'; '.join(texts[1:])}".rstrip()

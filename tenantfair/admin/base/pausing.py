@@ -42,16 +42,15 @@ class Switch:
     def is_needed(self, pause: Pause, shown: int | None) -> bool:
         """Return False if it would change nothing. Raises `ValidationError` if it must not be applied."""
         end = now() + self.length if self.length else None
+        if not self.is_paused:
+            require_unchanged(shown, pause.version, stored=pause.text, wanted=str(self))
+        # A pause takes nothing away, however old its page is.
         if not (self.is_paused and pause.is_paused):
             # A move's target may hold the pause of its source, so it is always written.
-            if self.is_paused == pause.is_paused and not pause.is_held:
-                return False
-            require_unchanged(shown, pause.version, stored=pause.text, wanted=str(self))
-            return True
-        # A pause on top of another takes nothing from it, however old its page is.
+            return self.is_paused != pause.is_paused or pause.is_held
         if abs(end - pause.until) < _DOUBLE_CLICK if end and pause.until else end == pause.until:
-            given = pause.origin.reasons if pause.origin else ()
-            return pause.is_held or bool(self.reason and (audit.current_actor(), self.reason) not in given)
+            given = [(pause.origin.actor, ""), *pause.origin.reasons] if pause.origin else []
+            return pause.is_held or (audit.current_actor(), self.reason) not in given
         if end and not (pause.until and pause.until < end):
             raise ValidationError(_("The pause in force is longer. To shorten it, resume first."), "longer")
         return True
@@ -62,10 +61,11 @@ class Switch:
         until = {"until": self.length} if self.length else {}
         write = _FUNCTIONS[pause.kind][self.is_paused]
         written = write(*name, expected_version=version, using=current_alias(), **until)
-        if self.reason:
+        if self.reason or (self.is_paused and pause.is_paused):
             subject = {pause.kind: pause.name} if pause.kind in {"queue", "task"} else {}
             scope_key = (pause.name or "") if pause.kind == "tenant" else None
-            record(origins.REASON, scope_key, after={**subject, "reason": self.reason})
+            reason = {"reason": self.reason} if self.reason else {}
+            record(origins.REASON if reason else origins.AGAIN, scope_key, after=subject | reason)
         return int(written.version)
 
     def __str__(self) -> str:

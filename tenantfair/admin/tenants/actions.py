@@ -13,16 +13,17 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair.admin.base import names
-from tenantfair.admin.base.access import Access, actor_of, unless_denied
+from tenantfair.admin.base.access import Access, actor_of
 from tenantfair.admin.base.customers import is_customer
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.links import quoted_id
 from tenantfair.admin.base.markup import code, scope_label
 from tenantfair.admin.base.mixins import BoundedAdminMixin, Gone
+from tenantfair.admin.base.pauses import pause_notes, pause_of
+from tenantfair.admin.base.versions import VERSION_FIELD, shown_version
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition
-from tenantfair.monitoring import origins
 from tenantfair.policy.options import CAP, CONFIGURABLE, CONFIGURED
 from tenantfair.runs.actions.removal import RemovalResult, removal_step, remove_tenant
 from tenantfair.tenants import TENANTLESS
@@ -60,14 +61,12 @@ def _may_remove(page: TenantAdmin, request: HttpRequest, scope_key: str) -> bool
 def _has_limits(scope_key: str, actor: str) -> bool:
     """Return whether a tenant has an option, other than the pause with which `actor` began to remove it."""
     tenant = Partition.objects.using(current_alias()).filter(scope_key=scope_key)
-    if not tenant.filter(CONFIGURED).exists():
+    if (row := tenant.filter(CONFIGURED).first()) is None:
         return False
     if any(tenant.filter(option.is_set).exists() for option in (CAP, *CONFIGURABLE)):
         return True
-    origin = None
-    with unless_denied(current_alias()):
-        origin = origins.of_tenants([scope_key], using=current_alias())
-    return origin is None or origin.actor != actor
+    # Any later pause writes the row, even one from code that the history does not show.
+    return not (origin := pause_of(row).origin) or origin.actor != actor or row.updated_at > origin.at
 
 
 def removal_url(page: TenantAdmin, request: HttpRequest, scope_key: str) -> str:
@@ -79,43 +78,43 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
     """Ask on GET. On POST do one bounded step of the removal, without waiting for running runs."""
     if not request.user.has_perm(_REMOVE_PERMISSION):
         raise PermissionDenied
+    access = Access(page.admin_site, request)
     scope_key = page.get_object(request, unquote(object_id)).scope_key
-    if not Access(page.admin_site, request).unhidden_tenants.filter(pk=scope_key).exists():
+    versions = access.unhidden_tenants.filter(pk=scope_key).values_list("partition_version", flat=True)
+    if (version := versions.first()) is None:
         raise Gone
     if not _may_remove(page, request, scope_key):
         raise PermissionDenied
     tenant, name, using = scope_key or TENANTLESS, scope_label(scope_key), current_alias()
     back_url = tenant_url(page, scope_key)
-    has_begun = request.method == "POST"
+    has_begun = request.method == "POST" and shown_version(request) == version
     try:
         if has_begun:
             step = removal_step(tenant, limit=RUNS_PER_REQUEST, using=using)
+            level = messages.SUCCESS if step.removed and not step.remains_on else messages.WARNING
+            page.message_user(request, _outcome(step, name), level)
             if step.removed:
-                if step.remains_on is None:
-                    page.message_user(request, _("The tenant %s was removed.") % name, messages.SUCCESS)
-                else:
-                    text = _(
-                        "The tenant %(tenant)s is still on %(database)s. Only its rows here were deleted."
-                    )
-                    page.message_user(
-                        request, text % {"tenant": name, "database": step.remains_on}, messages.WARNING
-                    )
                 return HttpResponseRedirect(page.url("changelist"))
-            page.message_user(request, _why_not_yet(step), messages.WARNING)
         remaining = remove_tenant(tenant, dry_run=True, using=using)
     except InvalidOption:
         text = _("The tenant %s has members. Remove them or give them another parent first.") % name
         page.message_user(request, text, messages.ERROR)
         return HttpResponseRedirect(back_url)
+    if request.method == "POST" and not has_begun:
+        page.message_user(request, _("This was changed in the meantime. Confirm again."), messages.ERROR)
     if remaining.remains_on is None:
         question = _("%s will be removed, with its runs, limits and periodic tasks.") % name
     else:
         question = _(
             "%(tenant)s is on the database %(database)s, and stays there. Only its rows here will be deleted."
         ) % {"tenant": name, "database": remaining.remains_on}
+    ticks = _("An entry of the setting PERIODIC can create it again at its next tick.")
     context = {
         "title": _("Remove tenant"),
         "question": question,
+        # Read before the pause, so that the version covers nothing that the page does not show.
+        "fields": {VERSION_FIELD: str(versions.first())},
+        "pause_notes": pause_notes(access, scope_key),
         "facts": [
             *([(_("tenant id"), code(scope_key))] if names.name_of(scope_key) else []),
             (_("runs to cancel"), remaining.cancelled),
@@ -126,11 +125,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         "notes": [
             _("This cannot be undone. The history is kept, and a new run creates the tenant again."),
             _("The tenant is paused first. It stays paused if you stop before it is removed."),
-            *(
-                [_("An entry of the setting PERIODIC can create it again at its next tick.")]
-                if _may_tick(scope_key)
-                else []
-            ),
+            *[ticks] * _may_tick(scope_key),
         ],
         "button": _("Continue") if has_begun else _("Remove tenant"),
         "has_begun": has_begun,
@@ -146,7 +141,11 @@ def _may_tick(scope_key: str) -> bool:
     return scope_key in named or any("tenants" in entry for entry in entries)
 
 
-def _why_not_yet(step: RemovalResult) -> str:
+def _outcome(step: RemovalResult, name: str) -> str:
+    if step.removed:
+        text = _("The tenant %(tenant)s is still on %(database)s. Only its rows here were deleted.")
+        facts = {"tenant": name, "database": step.remains_on}
+        return text % facts if step.remains_on else _("The tenant %s was removed.") % name
     if step.running:
         text = ngettext(
             "%d run is still running. Continue when it has ended, or cancel it.",

@@ -225,7 +225,7 @@ class Resume(_Change):
 
     def write(self, tenant: Partition, shown: int | None) -> str:
         switch = getattr(self.form, "switch", Switch(is_paused=False))
-        pause = pause_of(tenant, with_origin=bool(switch.reason))
+        pause = pause_of(tenant, with_origin=switch.is_paused)
         try:
             if not switch.is_needed(pause, shown):
                 return "unchanged"

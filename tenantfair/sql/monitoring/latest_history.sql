@@ -13,5 +13,5 @@ CROSS JOIN LATERAL (
         ORDER BY scope_key DESC, at DESC, id DESC LIMIT %(entries)s
     )
 ) AS entry
-WHERE entry.action IN ('policy', 'limits', 'pause_reason')
+WHERE entry.action IN ('policy', 'limits', 'pause_reason', 'pause_again')
 ORDER BY entry.at DESC, entry.id DESC

@@ -9,7 +9,7 @@ from tenantfair import policy, runs
 from tenantfair.admin.base.links import to_object_id
 from tenantfair.admin.tenants import actions
 from tenantfair.models import AuditEntry, Partition, Run
-from tests.support.admin_pages import messages_of, page_of, partition_url, person
+from tests.support.admin_pages import act_on_tenants, messages_of, page_of, partition_url, person
 from tests.support.factories import lease_of, policy_in_force, run_in
 
 # Tenants' rows and counts are written at commit.
@@ -22,6 +22,10 @@ ACME = partition_url("acme", "remove")
 def operator():
     policy_in_force()
     return person("view_partition", "remove_tenant", name="operator")
+
+
+def confirm(client, **options):
+    return client.post(ACME, page_of(client.get(ACME)).fields, **options)
 
 
 def tenants():
@@ -41,7 +45,7 @@ def test_it_counts_first_and_then_removes_only_that_tenant(operator, tenant):
     assert "Runs to cancel 2 Running runs to wait for 0 Runs to delete 3" in page_of(asked).text
     assert b"<b>" not in asked.content
     assert Run.objects.count() == 4
-    answered = operator.post(address, follow=True)
+    answered = operator.post(address, page_of(asked).fields, follow=True)
 
     assert messages_of(answered)[0].endswith("was removed.")
     assert (list(Run.objects.all()), tenants()) == ([other], {"globex"})
@@ -58,11 +62,11 @@ def test_it_continues_after_running_work_and_after_its_limit(operator, monkeypat
     monkeypatch.setattr(actions, "RUNS_PER_REQUEST", 1)
     running, _ = run_in("claimed", claimed_at=Now()), run_in("queued")
 
-    assert messages_of(operator.post(ACME))[0].startswith("1 run is still running.")
+    assert messages_of(confirm(operator))[0].startswith("1 run is still running.")
     assert runs.get(running.run_id).state == "claimed"
     stop(running)
-    assert "Runs to delete 1" in page_of(operator.post(ACME)).text
-    operator.post(ACME)
+    assert "Runs to delete 1" in page_of(confirm(operator)).text
+    confirm(operator)
 
     assert tenants() == set()
 
@@ -98,7 +102,7 @@ def test_limited_staff_shed_no_limit_that_they_may_not_change(operator, limit):
     limit()
     assert ACME not in page_of(operator.get(partition_url("acme"))).links
     assert (operator.post(ACME).status_code, "acme" in tenants()) == (403, True)
-    person("override_cap", "remove_tenant").post(ACME)
+    confirm(person("override_cap", "remove_tenant"))
     assert "acme" not in tenants()
 
 
@@ -114,9 +118,9 @@ def test_limited_staff_cannot_leave_a_hidden_parent_by_a_removal(operator):
 @pytest.mark.urls("tests.admin.limited_urls")
 def test_limited_staff_continue_the_removal_of_a_tenant_without_limits(operator):
     run = run_in("claimed", claimed_at=Now())
-    assert (operator.post(ACME).status_code, Partition.objects.get().paused) == (200, True)
+    assert (confirm(operator).status_code, Partition.objects.get().paused) == (200, True)
     stop(run)
-    operator.post(ACME)
+    confirm(operator)
     assert not tenants()
 
 
@@ -128,3 +132,39 @@ def test_it_says_if_an_entry_of_the_settings_can_create_the_tenant_again(operato
     run_in("queued")
 
     assert ("PERIODIC can create it" in operator.get(ACME).text) == (named == "acme")
+
+
+def hold_in_the_admin(**typed):
+    act_on_tenants(person("override_cap", name="counsel"), "pause_scopes", "acme", **typed)
+
+
+HOLDS = [hold_in_the_admin, lambda: hold_in_the_admin(reason="legal hold"), lambda: policy.pause("acme")]
+
+
+@pytest.mark.urls("tests.admin.limited_urls")
+@pytest.mark.parametrize("hold", HOLDS)
+def test_limited_staff_cannot_continue_once_another_has_paused_the_tenant(operator, hold):
+    run = run_in("claimed", claimed_at=Now())
+    fields = page_of(confirm(operator)).fields
+    hold()
+    stop(run)
+
+    assert operator.get(ACME).status_code == operator.post(ACME, fields).status_code == 403
+    assert Partition.objects.get().paused
+
+
+@pytest.mark.parametrize("has_begun", [False, True])
+@pytest.mark.parametrize("hold", HOLDS)
+def test_a_confirmation_that_is_older_than_a_pause_shows_it_and_asks_again(operator, hold, has_begun):
+    run = run_in("claimed", claimed_at=Now())
+    fields = page_of(confirm(operator) if has_begun else operator.get(ACME)).fields
+    hold()
+    stop(run)
+
+    asked = operator.post(ACME, fields)
+
+    assert messages_of(asked) == ["This was changed in the meantime. Confirm again."]
+    assert "This tenant is paused" in page_of(asked).text
+    assert (Run.objects.count(), Partition.objects.get().paused) == (1, True)
+    operator.post(ACME, page_of(asked).fields)
+    assert not tenants()

@@ -100,7 +100,7 @@ _OTHER_COLUMNS: Final = {
     ),
     "tenantfair_handover": (
         *("scope_key", "serial_key", "not_before", "run_id", "claim_token", "queue_name", "claimed_by"),
-        *("task_path", "unique_key", "end_key", "batch_id", "due_at", "held_until"),
+        *("end_key", "batch_id", "due_at", "held_until"),
     ),
     "tenantfair_era": ("newest", "open", "began", "carried"),
     "tenantfair_cursor": ("queues", "ring_position", "laps", "lap_end", "turn_used"),

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from tenantfair import databases, metrics
+from tenantfair.claim import handovers
 from tenantfair.claim.claiming import validate_queues
 from tenantfair.db import prepared
 
@@ -37,6 +38,12 @@ def due_work_exists(*, queues: Iterable[str] | None = None, using: str | None = 
 
 
 def sweep(after: int = 0, *, limit: int = SWEEP_SIZE, using: str | None = None) -> Swept:
+    """Wake what waits for a cancelled task that has stopped, and then do what `sweep_ring()` does."""
+    list(handovers.pass_on_in_batches(databases.default(using)))
+    return sweep_ring(after, limit=limit, using=using)
+
+
+def sweep_ring(after: int = 0, *, limit: int = SWEEP_SIZE, using: str | None = None) -> Swept:
     """Wake the parked tenants that could start a run, among the next `limit` after ring position `after`.
 
     There are none unless a write bypassed the triggers. `tenantfair_lost_wakeups_total` counts them.

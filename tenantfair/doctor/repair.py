@@ -11,6 +11,7 @@ from typing import Any, Final
 from django.db import OperationalError, transaction
 
 from tenantfair import databases, schema, sql
+from tenantfair.claim import handovers
 from tenantfair.db import Database, wakeups
 from tenantfair.db.sqlstates import DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, sqlstate
 from tenantfair.doctor import batches
@@ -18,7 +19,6 @@ from tenantfair.doctor.examination import changed_functions, examine
 from tenantfair.doctor.identities import identities_behind
 from tenantfair.doctor.kinds import MISFITS, UNCLAIMABLE
 from tenantfair.exceptions import SchemaMismatch, TenantFairError
-from tenantfair.runs.successors import serial_keys
 from tenantfair.sql import manifest
 
 LOCK_TIMEOUT_MS: Final = 5_000
@@ -165,7 +165,7 @@ class _Repair:
         self._recount_batches(with_batches)
         self._change("notes_dropped", "doctor_drop_notes")
         for scope, key, _, holders in keys:
-            serial_keys.note(self._database, scope, [key])
+            handovers.note(self._database, scope, [key])
             self._changes.append(Change(what="key_passed", name=scope, before=holders, after=1))
         # A write that bypassed the counts bypassed the wake-up too, also for runs that are not due yet.
         self._nudge([change.name for change in self._changes if change.what not in _UNSCOPED_CHANGES])

@@ -8,13 +8,12 @@ import pytest
 from django.db import OperationalError, connection, transaction
 
 from tenantfair import runs
-from tenantfair.claim import claim_due
+from tenantfair.claim import claim_due, handovers
 from tenantfair.claim.claiming import read_payloads
 from tenantfair.claim.engines import get_engine
 from tenantfair.db import Database
 from tenantfair.models import Partition, Run
 from tenantfair.runs.attempts.isolating import read_marks
-from tenantfair.runs.successors import serial_keys
 from tenantfair.worker.services.dispatcher import _LARGEST_DEMAND
 from tests.support.db import pgbouncer
 from tests.support.db.rows import connect
@@ -113,7 +112,7 @@ def test_a_run_that_is_cancelled_before_its_payloads_are_read_does_not_start_and
     first, other, behind = (runs.enqueue(echo, args=[LARGE], serial_key=key) for key in "aba")
     with before_the_payloads(lambda: runs.cancel(first)):
         assert [lease.run_id for lease in claim_due(3).leases] == [other]
-    list(serial_keys.pass_on_in_batches(Database("default")))
+    list(handovers.pass_on_in_batches(Database("default")))
     assert [lease.run_id for lease in claim_due(3).leases] == [behind]
 
 

@@ -15,10 +15,9 @@ from hypothesis.stateful import (
 )
 
 from tenantfair import runs
-from tenantfair.claim import claim_due
+from tenantfair.claim import claim_due, handovers
 from tenantfair.db import Database
 from tenantfair.models import Run
-from tenantfair.runs.successors import serial_keys
 from tests.support.factories import policy_in_force
 from tests.support.tasks import echo
 
@@ -95,7 +94,7 @@ class Keys(RuleBasedStateMachine):
 
     @invariant()
     def a_free_key_goes_to_its_oldest_run(self):
-        list(serial_keys.pass_on_in_batches(DATABASE))
+        list(handovers.pass_on_in_batches(DATABASE))
         self.holders = {
             key: run for key, run in self.holders.items() if run in self.executing or run not in self.ends
         }

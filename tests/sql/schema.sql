@@ -141,15 +141,13 @@ CREATE TABLE tenantfair_handover (
     claim_token uuid,
     queue_name text,
     claimed_by text,
-    task_path text,
-    unique_key text COLLATE "C",
     end_key text COLLATE "C",
     batch_id uuid,
     due_at timestamp with time zone,
     held_until timestamp with time zone
 ) WITH (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000, vacuum_truncate=off);
 CREATE INDEX tenantfair_handover_key ON tenantfair_handover USING btree (scope_key, serial_key, not_before);
-CREATE INDEX tenantfair_handover_place ON tenantfair_handover USING btree (((scope_key || ''::text))) WHERE (queue_name IS NOT NULL);
+CREATE INDEX tenantfair_handover_place ON tenantfair_handover USING btree (((scope_key || ''::text)), end_key) WHERE (queue_name IS NOT NULL);
 CREATE TRIGGER tenantfair_place_freed AFTER DELETE ON tenantfair_handover FOR EACH ROW WHEN ((old.queue_name IS NOT NULL)) EXECUTE FUNCTION tenantfair_place_freed();
 
 
@@ -289,8 +287,6 @@ CREATE TABLE tenantfair_place (
     queue_name text,
     run_id uuid,
     not_before timestamp with time zone,
-    task_path text,
-    unique_key text COLLATE "C",
     serial_key text COLLATE "C",
     end_key text COLLATE "C",
     batch_id uuid

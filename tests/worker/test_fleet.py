@@ -120,7 +120,7 @@ def test_the_oldest_worker_of_any_queue_does_the_upkeep():
 def test_forty_workers_sweep_about_as_often_as_two(monkeypatch, has_older, sweeps):
     clock, swept = SimpleNamespace(now=0, monotonic=lambda: clock.now), []
     monkeypatch.setattr(maintenance, "time", clock)
-    monkeypatch.setattr(claim, "sweep", lambda *_, **__: swept.append(clock.now) or (0, 0))
+    monkeypatch.setattr(claim.parking, "sweep_ring", lambda *_, **__: swept.append(clock.now) or (0, 0))
     service = maintenance.Maintenance(worker_context())
     service.context.state.fleet.peers = [Peers(39, until=600, has_older=has_older)]
 

@@ -11,9 +11,9 @@ from typing import Final
 
 from django.db import DatabaseError
 
+from tenantfair.claim import tenant_rounds
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.runs.new import Columns
-from tenantfair.runs.successors import tenant_rounds
 
 # A follow-up gets a new id, and the database computes its times.
 _TIMES: Final = ("run_after", "delay", "expires_at", "expires_in")

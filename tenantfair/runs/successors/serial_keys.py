@@ -5,47 +5,19 @@ The rule itself is `tenantfair_pass_keys`, which runs at each commit (decision 0
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime
+from collections.abc import Iterable, Sequence
 from typing import Final
 from uuid import UUID
 
-from django.db import DatabaseError
 from django.db.models import Q, QuerySet
 
 from tenantfair import databases
-from tenantfair.db import Database, plans, sqlstates, wakeups
+from tenantfair.db import Database, plans
 from tenantfair.models import Partition, Run
-from tenantfair.runs.successors import places, tenant_rounds
+from tenantfair.runs.successors import places
 
 # The runs behind a holder are counted up to this number.
 BEHIND_LIMIT: Final = 10_000
-_BATCH_KEYS: Final = 100
-
-
-def pass_on_in_batches(database: Database, now: datetime | None = None) -> Iterator[None]:
-    """Try the open handovers again. A tenant's backlog, locked count or refused write stops no other."""
-    refusal: DatabaseError | None = None
-    rounds = tenant_rounds.rounds(database, "due_handovers", _BATCH_KEYS, now=now)
-    for scope_key, keys in (turn for shares in rounds for turn in shares.items()):
-        try:
-            with database.short_transaction():
-                note(database, scope_key, keys, now)
-                database.execute("fold_counts")  # a test's transaction never commits
-                wakeups.request(database.alias)
-        except DatabaseError as error:
-            if sqlstates.sqlstate(error) != sqlstates.LOCK_NOT_AVAILABLE:
-                if sqlstates.is_unavailable(error):
-                    raise
-                refusal = error
-        yield
-    if refusal is not None:
-        raise refusal
-
-
-def note(database: Database, scope_key: str, keys: list[str], now: datetime | None = None) -> None:
-    """Have the commit pass on those of a tenant's keys that are free."""
-    database.execute("retry_handovers", {"scope_key": scope_key, "keys": keys, "now": now})
 
 
 def in_order(runs: QuerySet[Run], scope_key: str, serial_key: str) -> QuerySet[Run]:

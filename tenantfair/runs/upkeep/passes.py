@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Final, NamedTuple
 
+from tenantfair.claim import handovers
 from tenantfair.db import Database
 from tenantfair.policy import aside, pause_ends, queues
-from tenantfair.runs.successors import follow_ups, serial_keys
+from tenantfair.runs.successors import follow_ups
 from tenantfair.runs.upkeep import expiring
 
 
@@ -33,7 +34,7 @@ class Pass(NamedTuple):
 PASSES: Final = (
     Pass("Expiring runs", "has_late", expiring.expire_in_batches),
     Pass("Creating follow-ups", "has_absorbed", lambda database, _: follow_ups.create_in_batches(database)),
-    Pass("Passing serial keys on", "has_handover", serial_keys.pass_on_in_batches),
+    Pass("Passing serial keys on", "has_handover", handovers.pass_on_in_batches),
     Pass("Resuming tasks", "has_aside", lambda database, _: aside.put_back(database)),
     Pass("Resuming tenants", "has_due_pause", pause_ends.resume_in_batches),
     Pass("Resuming queues", "has_due_queue", queues.resume_due),

@@ -4,7 +4,7 @@ FROM tenantfair_run AS run
 JOIN tenantfair_place AS place ON place.scope_key = run.scope_key AND (
     run.serial_key IN (place.serial_key, place.end_key) AND run.key_held_since IS NULL
     -- A run that is due later anyway is not put off.
-    OR (place.unique_key, place.task_path) = (run.unique_key, run.task_path::text) AND run.wake_at <= place.not_before
+    OR place.end_key = tenantfair_end_key(NULL, run.task_path, run.unique_key, NULL) AND run.wake_at <= place.not_before
 )
 WHERE run.run_id = ANY (%(ids)s::uuid[])
 UNION ALL

@@ -1,20 +1,20 @@
 -- Keeps the next run of a unique key from being due while a cancelled run of that key has a place. It is put off until the
--- place would expire, and leaves a due handover. Each maintenance pass then makes it due again, which comes back here.
+-- place would expire, and leaves a due handover. Once the place is gone or half of that time is over, maintenance makes the run due again, which comes back here.
 CREATE OR REPLACE FUNCTION tenantfair_hold_successor(p_run_id uuid, p_scope text, p_task text, p_key text, p_due_at timestamptz)
     RETURNS void
     LANGUAGE plpgsql
     SET search_path FROM CURRENT
 AS $tenantfair_hold_successor$
 DECLARE
+    c_key   CONSTANT text := tenantfair_end_key(NULL::uuid, p_task, p_key, NULL::text);
     c_until CONSTANT timestamptz := (
-        SELECT max(not_before) FROM tenantfair_place
-        WHERE scope_key = p_scope AND unique_key = p_key AND task_path = p_task AND not_before > clock_timestamp()
+        SELECT max(not_before) FROM tenantfair_place WHERE scope_key = p_scope AND end_key = c_key AND not_before > clock_timestamp()
     );
 BEGIN
     -- The times are equal after the update below. A run that is due later is noted too, because the place may be renewed.
     IF c_until <> p_due_at THEN
-        INSERT INTO tenantfair_handover (scope_key, serial_key, run_id, due_at, held_until)
-        VALUES (p_scope, '', p_run_id, p_due_at, greatest(p_due_at, c_until));
+        INSERT INTO tenantfair_handover (scope_key, serial_key, run_id, end_key, due_at, held_until)
+        VALUES (p_scope, '', p_run_id, c_key, p_due_at, greatest(p_due_at, c_until));
         UPDATE tenantfair_run SET wake_at = c_until, tenant_admitted_at = NULL WHERE run_id = p_run_id AND wake_at < c_until;
     END IF;
 END

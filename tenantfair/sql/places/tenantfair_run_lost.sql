@@ -16,11 +16,11 @@ BEGIN
         RAISE EXCEPTION '% fires for tenantfair_run alone', TG_NAME USING ERRCODE = 'integrity_constraint_violation';
     END IF;
     INSERT INTO tenantfair_handover (
-        scope_key, serial_key, not_before, run_id, claim_token, queue_name, claimed_by, task_path, unique_key, end_key, batch_id
+        scope_key, serial_key, not_before, run_id, claim_token, queue_name, claimed_by, end_key, batch_id
     )
     SELECT
         OLD.scope_key, coalesce(OLD.serial_key, ''), OLD.claimed_at + (statement_timestamp() - lease.cutoff), OLD.run_id,
-        OLD.claim_token, OLD.queue_name, OLD.claimed_by, OLD.task_path, coalesce(OLD.debounce_key, OLD.unique_key),
+        OLD.claim_token, OLD.queue_name, OLD.claimed_by,
         tenantfair_end_key(OLD.run_id, OLD.task_path, coalesce(OLD.debounce_key, OLD.unique_key), OLD.serial_key), OLD.batch_id
     FROM tenantfair_expired_before() AS lease (cutoff)
     -- A run that its worker has found expired is cancelled too, but has no start.

@@ -11,7 +11,8 @@ BEGIN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
     END IF;
     IF p_are_executing THEN
-        UPDATE tenantfair_handover SET not_before = clock_timestamp() + (statement_timestamp() - tenantfair_expired_before())
+        UPDATE tenantfair_handover
+        SET not_before = greatest(not_before, clock_timestamp() + (statement_timestamp() - tenantfair_expired_before()))
         WHERE ctid = ANY (ARRAY (SELECT ctid FROM tenantfair_handover WHERE claim_token = ANY (p_tokens) FOR UPDATE SKIP LOCKED));
     ELSE
         -- Whatever waits has another row, which is due. This may wait for a renewal.

@@ -9,6 +9,7 @@ CREATE OR REPLACE FUNCTION tenantfair_retry_handovers(p_scope_key text, p_keys t
     SET enable_bitmapscan = off
 AS $tenantfair_retry_handovers$
 DECLARE
+    c_half_lease CONSTANT interval := (statement_timestamp() - tenantfair_expired_before()) / 2::float8;
     v_due  tenantfair_handover[];
     v_open tenantfair_handover;
     v_run  record;
@@ -18,8 +19,13 @@ BEGIN
     END IF;
     WITH due AS (
         DELETE FROM tenantfair_handover AS open WHERE ctid = ANY (ARRAY (
-            SELECT ctid FROM tenantfair_handover
+            SELECT ctid FROM tenantfair_handover AS note
             WHERE scope_key = p_scope_key AND serial_key = ANY (p_keys) AND not_before <= p_now
+                -- A run that is put off for long enough is left alone while its place lasts.
+                AND CASE WHEN held_until > p_now + c_half_lease THEN NOT EXISTS (
+                    SELECT FROM tenantfair_place AS place
+                    WHERE place.scope_key = p_scope_key AND place.end_key = note.end_key AND place.not_before > p_now
+                ) ELSE true END
             FOR UPDATE SKIP LOCKED
         ))
         RETURNING open AS whole, serial_key, claim_token

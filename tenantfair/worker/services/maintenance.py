@@ -16,7 +16,8 @@ from typing import Any, Final
 
 from django.db import Error
 
-from tenantfair import claim, databases, metrics
+from tenantfair import databases, metrics
+from tenantfair.claim import parking
 from tenantfair.conf import get_settings
 from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
@@ -279,7 +280,7 @@ class Maintenance(Service):
         if now < self._swept_at + _SWEEP_SECONDS * turns:
             return
         self._swept_at, self._sweep_jitter = now, jittered(1.0)
-        self._sweep_after, woken = claim.sweep(self._sweep_after, using=self.config.using)
+        self._sweep_after, woken = parking.sweep_ring(self._sweep_after, using=self.config.using)
         if woken:
             self.log.warning("wakeups_lost", "The sweep woke %d parked tenants that had work", woken)
             self.context.state.dispatcher_wakeup.request()

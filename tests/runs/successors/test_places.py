@@ -8,7 +8,7 @@ from django.db import connection, transaction
 from django.utils import timezone
 
 from tenantfair import doctor, policy, runs, task
-from tenantfair.claim import next_claim_in
+from tenantfair.claim import next_claim_in, sweep
 from tenantfair.db import Database
 from tenantfair.models import Batch, Partition, Run
 from tenantfair.runs import NewRun
@@ -256,6 +256,26 @@ def test_what_follows_waits_and_uses_no_attempt_and_no_start(settings, follower,
 
     assert [each.attempt for each in startable()] == [1]
     assert Database("default").raw("SELECT * FROM tenantfair_handover") == []
+
+
+@pytest.mark.parametrize("follower", ["unique key", "next stage", "on_failure"])
+def test_the_sweep_of_a_custom_worker_wakes_what_follows(follower):
+    lease, _ = FOLLOWERS[follower]()
+    sweep()
+    assert claim(1, now=timezone.now()).leases == []
+
+    stop(lease)
+    sweep()
+
+    assert len(claim(1, now=timezone.now()).leases) == 1
+
+
+def test_a_waiting_run_is_not_written_again_by_each_pass():
+    _, (run_id,) = FOLLOWERS["unique key"]()
+    version = partial(Database("default").raw, "SELECT ctid FROM tenantfair_run WHERE run_id = %s", [run_id])
+    before = version()
+
+    assert (startable(), version()) == ([], before)
 
 
 def test_a_whole_stage_follows_at_once():

@@ -12,7 +12,7 @@ from django.utils import timezone
 
 from tenantfair import doctor, monitoring, policy, runs, task
 from tenantfair.admin.runs import actions
-from tenantfair.claim import claim_due
+from tenantfair.claim import claim_due, handovers
 from tenantfair.compat import InvalidTask
 from tenantfair.db import Database
 from tenantfair.exceptions import BacklogFull, InvalidRun
@@ -20,7 +20,6 @@ from tenantfair.models import AuditEntry, Partition, PeriodicTask, Run
 from tenantfair.monitoring.findings import find
 from tenantfair.runs import NewRun
 from tenantfair.runs.actions import bulk
-from tenantfair.runs.successors import serial_keys
 from tenantfair.testing import drain
 from tests.support.admin_pages import person, run_url, runs_url
 from tests.support.db.rows import connect, in_background, result, until_blocked
@@ -67,7 +66,7 @@ def complete(lease):
 
 
 def upkeep(now=None):
-    list(serial_keys.pass_on_in_batches(DATABASE, now))
+    list(handovers.pass_on_in_batches(DATABASE, now))
 
 
 def poison(run_id):
@@ -507,7 +506,7 @@ def test_the_wait_for_a_key_is_no_stall_and_no_wait_for_a_worker():
 
 
 def test_a_handover_that_becomes_due_does_not_wait_for_another_tenants_backlog(monkeypatch):
-    monkeypatch.setattr(serial_keys, "_BATCH_KEYS", 1)
+    monkeypatch.setattr(handovers, "_BATCH_KEYS", 1)
 
     def cancel_holders(tenant, keys):
         for key in 2 * keys:
@@ -518,7 +517,7 @@ def test_a_handover_that_becomes_due_does_not_wait_for_another_tenants_backlog(m
 
     policy.put_override("acme", 10)
     cancel_holders("acme", "abc")
-    steps = serial_keys.pass_on_in_batches(DATABASE, timezone.now() + HOUR)
+    steps = handovers.pass_on_in_batches(DATABASE, timezone.now() + HOUR)
     next(steps)
     cancel_holders("globex", "a")
     list(steps)

@@ -82,7 +82,7 @@ class History:
             self.options |= {"queues", "queue limits"}
         # One history in four switches between automatic and manual recovery at its writes.
         self.recoveries = cycle(("manual", "manual", "automatic")) if seed % 4 == 3 else None
-        # One in three has rates in queues. They are drawn apart, so that a seed keeps the rest of its history.
+        # One in three has rates in queues. They are drawn apart, so that a seed keeps its other choices.
         self.rate_chance = random.Random(seed) if seed % 3 == 0 else None
         self.mix = chance.choice(MIXES)
         self.scopes: list[str] = []

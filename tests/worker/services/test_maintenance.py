@@ -305,7 +305,7 @@ def test_sweeps_are_five_seconds_apart_and_go_around_the_ring(monkeypatch):
     policy.synchronize()
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
     monkeypatch.setattr(maintenance, "time", clock)
-    monkeypatch.setattr(claim, "sweep", partial(claim.sweep, limit=2))
+    monkeypatch.setattr(claim.parking, "sweep_ring", partial(claim.parking.sweep_ring, limit=2))
     for tenant in "abc":
         runs.enqueue(report, tenant_id=tenant)
     service = maintenance.Maintenance(DispatcherRig(threads=1).dispatcher.context)

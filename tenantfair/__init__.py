@@ -22,6 +22,8 @@ __version__ = "0.12.0"
 _LAZY = {
     "task": "tenantfair.decorator",
     "RunContext": "tenantfair.execution",
+    "metadata": "tenantfair.run_metadata",
+    "current_metadata": "tenantfair.run_metadata",
     "process_kind": "tenantfair.process_kinds",
     "InvalidTask": "tenantfair.compat",
 }

@@ -55,7 +55,7 @@ class TenantFairConfig(AppConfig):
                 hook.load()()
 
     def ready(self) -> None:
-        from tenantfair import checks, compat, frameworks, metrics, policy, schema, tenants
+        from tenantfair import checks, compat, frameworks, metrics, policy, run_metadata, schema, tenants
         from tenantfair.db import integrations, tenant_schemas
         from tenantfair.models import PeriodicTask
         from tenantfair.periodic.rows import validate_row
@@ -63,7 +63,7 @@ class TenantFairConfig(AppConfig):
         PeriodicTask.validate_row = validate_row
         integrations.restrict_to_postgresql()
         integrations.exempt_from_cachalot()
-        tenants.keep_from_new_threads()
+        tenants.keep_from_new_threads(run_metadata.current)
         compat.register_checks()
         checks.register_checks()
         metrics.connect()

@@ -88,6 +88,7 @@ _TAKEN_BY_USING: Final = (
     "queue_name",
     "run_after",
     "backend",
+    "metadata",
     *CALL_OPTIONS,
 )
 

@@ -1,4 +1,4 @@
-"""Gives `on_commit()` callbacks the tenant of the block that has added them.
+"""Gives `on_commit()` callbacks the tenant and the metadata of the block that has added them.
 
 In a transaction, a callback runs after the block. In a `TestCase`, so does one that production runs at once.
 """
@@ -38,15 +38,18 @@ def held_by_test() -> list[Any]:
 
 
 @contextmanager
-def bound_to(scope: Scope, held: list[Any] | None = None) -> Iterator[None]:
-    """Have the callbacks that the block leaves to open transactions, or to `held`, run in `scope()`."""
+def bound_to(scope: Scope, held: list[Any] | None = None, *, kind: str = "tenant") -> Iterator[None]:
+    """Have the callbacks that the block leaves to open transactions, or to `held`, run in `scope()`.
+
+    Of the blocks of one `kind`, only the innermost counts.
+    """
     counts = {each: len(each.run_on_commit) for each in (_in_transaction() if held is None else held)}
     try:
         yield
     finally:
         for connection, count in counts.items():
             connection.run_on_commit[count:] = [
-                (savepoints, _bound(callback, scope), *rest)
+                (savepoints, _bound(callback, scope, kind), *rest)
                 for savepoints, callback, *rest in connection.run_on_commit[count:]
             ]
 
@@ -57,20 +60,23 @@ def until_schema_changes(tenant_id: str | None) -> Callable[[], str | None]:
     return lambda: tenant_id if all(getattr(each, "tenant", None) is was for each, was in began) else None
 
 
-def _bound(callback: Callable[[], object], scope: Scope) -> Callable[[], object]:
+def _bound(callback: Callable[[], object], scope: Scope, kind: str) -> Callable[[], object]:
+    inner = callback
+    while type(inner) is _Bound and inner._kind != kind:
+        inner = inner._callback
     # Ours are wake-ups or `Unbound`, or were bound by an inner block.
-    return callback if type(callback).__module__.startswith("tenantfair.") else _Bound(callback, scope)
+    return callback if type(inner).__module__.startswith("tenantfair.") else _Bound(callback, scope, kind)
 
 
 class _Bound:
     """A callback in a scope. A test can still compare it, and read its attributes."""
 
-    def __init__(self, callback: Callable[[], object], scope: Scope) -> None:
-        self._callback, self._scope = callback, scope
+    def __init__(self, callback: Callable[[], object], scope: Scope, kind: str) -> None:
+        self._callback, self._scope, self._kind = callback, scope, kind
         self.__module__ = getattr(callback, "__module__", __name__)
 
     def __call__(self) -> object:
-        with self._scope(), bound_to(self._scope):
+        with self._scope(), bound_to(self._scope, kind=self._kind):
             return self._callback()
 
     @property  # type: ignore[misc]

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
@@ -43,6 +43,7 @@ from tenantfair.core.task_options import (
     signature_of,
 )
 from tenantfair.exceptions import InvalidRun, InvalidTenant
+from tenantfair.run_metadata import merged
 from tenantfair.task_results import CURRENT, ResultOwner, results_of
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
@@ -97,6 +98,8 @@ class TenantTask(GenericTask[P, R]):
     send_at_once: bool | None = field(default=None, repr=False)
     # Set by `using(timeout=)`: the run keeps that limit, even if the definition has the same one today.
     stores_timeout: bool | None = field(default=None, repr=False)
+    # Set by `using(metadata=)`, as JSON text. A project's own task class may have a field `metadata`.
+    run_metadata: str | None = field(default=None, repr=False)
     # How often `task_options()` has been applied. A task with fewer than its definition was replaced by that.
     options_revision: int | None = field(default=None, repr=False)
     # Set by `tenantfair.task`: `runs` refuses arguments that do not fit, even if the task has no options.
@@ -142,11 +145,13 @@ class TenantTask(GenericTask[P, R]):
         expires: datetime | Seconds | None = None,
         unique_key: UniqueKey | None = None,
         serial_key: UniqueKey | None = None,
+        metadata: Mapping[str, Any] | None = None,
         **others: Unpack[OtherKeywords],
     ) -> Self:
         """Return a copy for `tenant`, or with other defaults. None leaves a value as it is.
 
-        The last five replace the task's options for the runs that the copy enqueues. The keys are values.
+        From `timeout` to `serial_key`, they replace the task's options for the runs that the copy enqueues.
+        The keys are values. `metadata` is merged over the task's, and raises `InvalidPayload` if it is bad.
 
         `others` are for the `using()` of a project's own task class. Otherwise `tenant_id`, as in the
         functions of `runs`, is another name for `tenant`.
@@ -169,6 +174,10 @@ class TenantTask(GenericTask[P, R]):
         ):
             if value is not None:
                 (changes if self._is_projects(name) else options)[name] = value
+        if metadata is not None and self._is_projects("metadata"):
+            changes["metadata"] = metadata
+        elif metadata is not None:
+            options["run_metadata"] = merged(self.run_metadata, metadata)
         copy = super().using(**changes)
         if options:
             copy = changed(copy, **_as_fields(options))
@@ -186,9 +195,8 @@ class TenantTask(GenericTask[P, R]):
 
     def _is_projects(self, name: str) -> bool:
         """Return whether a project's own task class has a field or a keyword of `using()` by this name."""
-        return self._is_extension and (
-            name not in self._option_names or name in signature_of(super().using).parameters
-        )
+        is_field = name not in self._option_names and hasattr(self, name)
+        return self._is_extension and (is_field or name in signature_of(super().using).parameters)
 
     if not TYPE_CHECKING:  # a type checker would accept every attribute
 

@@ -17,7 +17,7 @@ from contextvars import ContextVar, copy_context
 from dataclasses import dataclass
 from enum import Enum
 from functools import cache, partial, wraps
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from tenantfair import commit_callbacks
@@ -174,15 +174,16 @@ def tenant_from(source: str | Callable[[], str | None] | None) -> Iterator[None]
 
 
 @cache
-def keep_from_new_threads() -> None:
-    """Start threads without a tenant where they inherit their context. A pool's thread serves many."""
+def keep_from_new_threads(*others: ContextVar[Any]) -> None:
+    """Start threads without a tenant or `others` where they inherit them. A pool's thread serves many."""
     start = threading.Thread.start
+    variables: list[ContextVar[Any]] = [_current, _of_run, *others]
 
     @wraps(start)
     def start_without_tenant(thread: threading.Thread) -> None:
         context = copy_context()
-        context.run(_current.set, None)
-        context.run(_of_run.set, None)
+        for variable in variables:
+            context.run(variable.set, None)
         context.run(start, thread)
 
     if getattr(sys.flags, "thread_inherit_context", False):  # from Python 3.14 on

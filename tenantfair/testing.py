@@ -18,7 +18,7 @@ from typing import Any, get_args
 
 from django.db.models import F, QuerySet
 
-from tenantfair import claim, databases, frameworks, periodic, policy, runs
+from tenantfair import claim, databases, frameworks, periodic, policy, run_metadata, runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.claim.claiming import validate_queues
 from tenantfair.claim.records import Lease
@@ -234,6 +234,7 @@ def make_context(
     timed_out: bool = False,
     tick: datetime | None = None,
     ended: EndState | Ended | None = None,
+    metadata: Mapping[str, Any] | None = None,
 ) -> RunContext:
     """Return a context for `task.call(context, ...)`, which needs no database.
 
@@ -254,6 +255,7 @@ def make_context(
         retry_limit=0,
         priority=task.priority,
         tick=None if tick is None else values.moment(tick, what="tick"),
+        metadata=run_metadata.merged(getattr(task, "run_metadata", None), metadata),
     )
     lease = in_memory.first_lease(row)._replace(
         state=payloads.normalize(state, what="state"),

@@ -303,11 +303,12 @@ def test_a_thread_that_inherits_its_context_does_not_inherit_the_tenant(monkeypa
 
     monkeypatch.setattr(threading.Thread, "start", inheriting)
     monkeypatch.setattr(tenants, "sys", SimpleNamespace(flags=SimpleNamespace(thread_inherit_context=1)))
-    tenants.keep_from_new_threads.__wrapped__()
+    tenants.keep_from_new_threads.__wrapped__(named := ContextVar("named"))
     other.set("kept")
+    named.set("dropped")
 
     with tenants.run_tenant("acme"), tenant("globex"), ThreadPoolExecutor(1) as pool:
-        seen += pool.submit(lambda: [current_tenant(), other.get()]).result()
+        seen += pool.submit(lambda: [current_tenant(), other.get(), named.get()]).result()
         seen += [asyncio.run(asyncio.to_thread(current_tenant)), current_tenant()]
 
-    assert seen == [None, "kept", "globex", "globex"]
+    assert seen == [None, "kept", None, "globex", "globex"]

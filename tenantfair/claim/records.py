@@ -13,7 +13,7 @@ WorkClass = Literal["admitted_ready", "queued_ready", "expired"]
 Preference = Literal["ready", "expired"]
 
 _SECRET = frozenset(
-    {"claim_token", "args", "kwargs", "state", "signals", "errors", "followed_end", "progress"}
+    {"claim_token", "args", "kwargs", "state", "signals", "errors", "followed_end", "progress", "metadata"}
 )
 
 
@@ -69,6 +69,8 @@ class Lease(NamedTuple):
     followed_end: str | None = None
     # The time limit of its call, which replaces that of the task.
     timeout: float | None = None
+    # JSON text, or None if the run has no metadata.
+    metadata: str | None = None
 
     @property
     def lacks_payloads(self) -> bool:

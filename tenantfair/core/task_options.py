@@ -192,6 +192,7 @@ def _on_end(value: object) -> AnyTask:
         "serial_key; its runs keep the order of the ends": own.serial_key,
         "run_after": value.run_after,
         "a tenant; it gets that of the run": getattr(value, "tenant", None),
+        "metadata; it gets that of the run": getattr(value, "run_metadata", None),
     }
     for what, given in refused.items():
         if given is not None:

@@ -24,7 +24,7 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.functional import Promise
 
-from tenantfair import metrics, runs
+from tenantfair import metrics, run_metadata, runs
 from tenantfair.claim.records import Lease
 from tenantfair.compat import (
     AnyTaskContext,
@@ -241,6 +241,11 @@ class RunContext(AnyTaskContext):
     def batch_id(self) -> UUID | None:
         """The batch of a member or of an `on_failure` run, None for any other run."""
         return self.running.lease.batch_id
+
+    @property
+    def metadata(self) -> dict[str, Any]:
+        """A copy of the metadata that the run was enqueued with."""
+        return run_metadata.decoded(self.running.lease.metadata)
 
     @property
     def ended(self) -> Ended:

@@ -23,7 +23,7 @@ from asgiref.sync import iscoroutinefunction
 from django.dispatch import Signal
 from django.utils import timezone
 
-from tenantfair import frameworks
+from tenantfair import frameworks, run_metadata
 from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, task_backends
 from tenantfair.conf import get_settings
@@ -252,6 +252,7 @@ class _Execution:
         tenant_id = lease.tenant_id
         set_run_tenant(tenant_id)
         with self.attempt.monitor.meter.current(lease.claim_token, lease.run_id), ExitStack() as stack:
+            stack.enter_context(run_metadata.of_run(tenant_id, lease.metadata))
             if lease.followed_end is not None:
                 stack.enter_context(backlog.with_margin())
             if caches is not None:

@@ -143,7 +143,7 @@ def _after_end(ended: _Run, on_end: AnyTask) -> _Run:
     run = _runs[str(create(new).run_id)]
     state: EndState = "completed" if ended.result.status == TaskResultStatus.SUCCESSFUL else "failed"
     end = Ended(state=state, run_id=lease.run_id, error=next(reversed(ended.result.errors), None))
-    run.lease = run.lease._replace(followed_end=stored_end(end))
+    run.lease = run.lease._replace(followed_end=stored_end(end), metadata=lease.metadata)
     # As in the database, no later end overtakes it.
     run.result, run.serial_key = from_lease(on_end, run.lease), "end"
     return run

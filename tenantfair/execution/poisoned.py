@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import logging
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from typing import Any
 
-from tenantfair import frameworks, runs
+from tenantfair import frameworks, run_metadata, runs
 from tenantfair.claim.records import Poisoned
 from tenantfair.compat import signals, task_backends
 from tenantfair.core.errors import error_record
@@ -69,6 +70,7 @@ def _send_finished(logger: logging.Logger, run: runs.RunView, error: RunPoisoned
     change(result, errors=[*result.errors, *task_errors([error_record(error)])])
     with (
         run_tenant(run.tenant_id),
+        run_metadata.of_run(run.tenant_id, json.dumps(run.metadata)),
         hooks.attempt_context(backend, run.tenant_id),
         already_reported(logger, error),
     ):

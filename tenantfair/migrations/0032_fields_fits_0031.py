@@ -26,4 +26,5 @@ class Migration(ForwardOnly):
         migrations.AddField("partition", "queue_buckets", models.JSONField(null=True)),
         migrations.AddField("periodictask", "last_schedule", models.TextField(editable=False, null=True)),
         migrations.AddField("workerstatus", "awaited", models.JSONField(editable=False, null=True)),
+        migrations.AddField("run", "metadata", models.JSONField(null=True, verbose_name="metadata")),
     ]

@@ -112,6 +112,7 @@ class Run(models.Model):
 
     args = models.JSONField(_("arguments"), default=list, db_default=Value([], models.JSONField()))
     kwargs = models.JSONField(_("keyword arguments"), default=dict, db_default=Value({}, models.JSONField()))
+    metadata = models.JSONField(_("metadata"), null=True)
     state = models.JSONField(_("saved state"), null=True)
     result = models.JSONField(_("result"), null=True)
     # The task's progress at its last checkpoint or outcome.

@@ -87,7 +87,8 @@ class Entry:
         """Return the run of `tenant` for `tick`, or raise `InvalidEntry`."""
         new = NewRun(task=self.task, args=self.args, kwargs=self.kwargs, tenant_id=self.tenant)
         try:
-            return Preparation().columns(new, tick)
+            # The row may be copied for other tenants, so it gets nothing of the caller's.
+            return Preparation().columns(new, tick)._replace(metadata=None)
         except InvalidPayload as error:
             raise InvalidEntry("args", "and 'kwargs' do not fit the task", str(error)) from None
         except InvalidRun as error:

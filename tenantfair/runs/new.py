@@ -12,7 +12,7 @@ from types import NoneType
 from typing import Any, Final, NamedTuple, ParamSpec, Self, TypeAlias
 from uuid import UUID
 
-from tenantfair import databases, frameworks
+from tenantfair import databases, frameworks, run_metadata
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, Task, task_backends
 from tenantfair.conf import WITHOUT_TENANT, Settings, get_settings
 from tenantfair.core import payloads, simulated_time, values
@@ -91,6 +91,7 @@ class NewRun:
     tenant, highest first. While an unfinished run of the tenant and task has `unique_key`, none is created.
     The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
     A tenant's runs with one `serial_key` run one at a time, in order. `timeout` limits each attempt.
+    `metadata` is merged over that of the task, which is merged over the current metadata.
     """
 
     task: Any
@@ -106,6 +107,7 @@ class NewRun:
     expires: datetime | Seconds | None = None
     serial_key: UniqueKey | None = None
     timeout: Seconds | None = None
+    metadata: Mapping[str, Any] | None = None
 
     @classmethod
     def of(cls, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Self:
@@ -139,6 +141,7 @@ class Columns(NamedTuple):
     # JSON text, which `tenantfair_run_ended` reads.
     on_end: str | None = None
     timeout: float | None = None
+    metadata: str | None = None
     # Only COPY writes these two.
     batch_id: UUID | None = None
     batch_stage: int | None = None
@@ -151,9 +154,10 @@ class Columns(NamedTuple):
 
 def variant_for(rows: Sequence[Columns], statement: str) -> str:
     """Return the name of the variant of an insert that has the columns which `rows` need."""
-    if any(row.on_end or row.timeout for row in rows):
-        return f"{statement}++"
-    return f"{statement}+" if any(row.serial_key for row in rows) else statement
+    return statement + "+" * max(
+        (3 if row.metadata else 2 if row.on_end or row.timeout else bool(row.serial_key) for row in rows),
+        default=0,
+    )
 
 
 class Enqueued(NamedTuple):
@@ -178,6 +182,7 @@ class _TaskDefaults(NamedTuple):
     on_end: str | None
     # None if the definition has it, so that a new release changes it for the queued runs too.
     timeout: float | None
+    metadata: dict[str, Any] | None
 
 
 class Preparation:
@@ -201,7 +206,7 @@ class Preparation:
         `otherwise` takes the place of the current tenant.
         """
         defaults = self._tasks.get(id(new.task)) or self._defaults(new.task)
-        task, path, queue, backend, limit, priority, _, options, on_end, timeout = defaults
+        task, path, queue, backend, limit, priority, _, options, on_end, timeout, metadata = defaults
         after = task.run_after if new.run_after is None else new.run_after
         if new.queue_name is not None:
             queue = _queue(task, new.queue_name)
@@ -244,7 +249,7 @@ class Preparation:
             due, expiry = simulated_time.counted(due), simulated_time.counted(expiry)
         return Columns(
             new_run_id() if new.run_id is None else values.run_id(new.run_id),
-            self.tenant(tenant, task),
+            tenant_id := self.tenant(tenant, task),
             path,
             args,
             kwargs,
@@ -261,6 +266,7 @@ class Preparation:
             serial_key,
             on_end,
             timeout,
+            run_metadata.for_new_run(tenant_id, metadata, new.metadata),
         )
 
     def database(self, new: NewRun, columns: Columns, using: str | None) -> Database:
@@ -310,6 +316,7 @@ class Preparation:
             options if has_options else None,
             None if options.on_end is None else _on_end(options.on_end),
             own_timeout(task, defined) if has_options else None,
+            json.loads(text) if (text := getattr(task, "run_metadata", None)) else None,
         )
         self._at_once.add(options.send_at_once)
         self._tasks[id(task)] = defaults

@@ -2,7 +2,7 @@
 
 `tenantfair_NAME.sql` defines the function of that name. `history/` has the steps of migrations, and any other
 file is a statement that Python runs. In a statement, `{{ name }}` stands for another file.
-The variant `NAME+` adds the parts in `{+ +}`, and `NAME++` also those in `{++ ++}`.
+The variant `NAME+` adds the parts in `{+ +}`, `NAME++` also those in `{++ ++}`, and so on.
 This module imports nothing of the package, because migrations depend on it.
 """
 
@@ -68,7 +68,7 @@ def is_packaged(text: str) -> bool:
 
 @cache
 def _statements() -> frozenset[str]:
-    return frozenset(statement(name + plus) for name in _TEXTS for plus in ("", "+", "++"))
+    return frozenset(statement(name + plus) for name in _TEXTS for plus in ("", "+", "++", "+++"))
 
 
 def install(name: str) -> str:

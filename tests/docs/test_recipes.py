@@ -18,7 +18,7 @@ from asgiref.sync import async_to_sync
 from django.core.checks import run_checks
 from django.db import transaction
 from django.test import override_settings
-from django.utils import timezone
+from django.utils import timezone, translation
 
 from tenantfair import policy, runs, task
 from tenantfair.claim import claim_due
@@ -345,6 +345,39 @@ def test_a_tasks_own_log_lines_name_its_run(recipes, caplog, monkeypatch):
     drain()
     chatter.call()
     assert [record.run for record in caplog.records if record.name == "shop"] == [run_id, "-"]
+
+
+def test_a_view_its_task_and_the_workers_line_share_the_requests_id(transactional_db, caplog, monkeypatch):
+    def view(request):
+        logging.getLogger("shop").warning("asked")
+        chatter.using(tenant="acme").enqueue()
+
+    caplog.set_level(logging.INFO, "tenantfair")
+    with files_of("tasks/recipes.md", "A request's id in your log lines"):
+        recipe = sys.modules["shop.request_ids"]
+        monkeypatch.setattr(caplog.handler, "filters", [recipe.RequestIdFilter()])
+        for _ in range(2):
+            recipe.request_id_middleware(view)(None)
+        assert Worker(until_idle=True).run() == 0
+        chatter.call()
+
+    lines = {}
+    for record in caplog.records:
+        if record.name == "shop" or getattr(record, "event", None) == "run_settled":
+            lines.setdefault(record.request_id, []).append(getattr(record, "outcome", record.msg))
+    assert lines.pop("-") == ["working"]
+    assert list(lines.values()) == [["asked", "working", "completed"]] * 2
+
+
+def test_a_mail_has_the_language_of_its_request(recipes):
+    for language in ("de", "en"):
+        with tenant("acme"), translation.override(language):
+            sys.modules["shop.greetings"].ask_for_reset("ada@example.com")
+
+    with patch.object(sys.modules["shop.greetings"], "send_mail") as send_mail:
+        drain(raise_errors=True)
+
+    assert [call.args[0] for call in send_mail.call_args_list] == ["Passwort zurücksetzen", "Password reset"]
 
 
 @pytest.mark.parametrize(

@@ -81,6 +81,7 @@ def command(*arguments, target):
 
 def test_unfinished_runs_limits_and_periodic_tasks_arrive_unchanged(east):
     extras = {"priority": 5, "pending_signals": ["%s\\\t'"], "failures": 2, "trace_context": "t"}
+    extras["metadata"] = {"language": "fr"}
     made = {state: run_in(state, unique_key=state, **extras) for state in STATES if state != "claimed"}
     other = enqueue("other")
     with connection.cursor() as cursor:

@@ -37,7 +37,7 @@ from tenantfair.db import Database
 from tenantfair.models import Batch, Run
 from tenantfair.runs.attempts.progress import last_report
 
-PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals")
+PAYLOAD: Final = ("args", "kwargs", "state", "result", "pending_signals", "metadata")
 
 # A name with `_shown` is a method below that displays the column of that name.
 _SECTIONS: Final = (
@@ -45,7 +45,7 @@ _SECTIONS: Final = (
         None,
         (
             *("task", "tenant_link", "args_shown", "kwargs_shown", "standing", "progress", "result_shown"),
-            *("followed_end_shown", "on_end_shown"),
+            *("metadata_shown", "followed_end_shown", "on_end_shown"),
         ),
     ),
     (gettext_lazy("Attempts"), ("attempts", "poison_reason")),
@@ -96,7 +96,7 @@ def load_details(run: Run, links: Links, *, with_payload: bool) -> None:
     }
     if framework:
         # Its state and signals are left out: they may hold arguments that it hides.
-        payloads = {}
+        payloads = {field: shown for field, shown in payloads.items() if field == "metadata"}
         decoded = (*framework.shown_arguments(run.args, run.kwargs), framework.shown_result(run.result))
         for field, value in zip(encoded, decoded, strict=True):
             shown = value if isinstance(value, str) else json.dumps(value, indent=2, ensure_ascii=False)
@@ -163,6 +163,7 @@ class RunDetailsMixin:
 
     args_shown = _payload("args")
     kwargs_shown = _payload("kwargs")
+    metadata_shown = _payload("metadata")
     state_shown = _payload("state")
     result_shown = _payload("result")
     pending_signals_shown = _payload("pending_signals")

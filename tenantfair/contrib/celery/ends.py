@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Final
@@ -14,7 +15,7 @@ from celery.result import result_from_tuple
 from django.db.models import Case, TextField, Value, When
 from kombu import serialization
 
-from tenantfair import databases, runs
+from tenantfair import databases, run_metadata, runs
 from tenantfair.contrib.celery import canvas, current, options, starts, tracer
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
 from tenantfair.contrib.celery.tasks import task_named
@@ -109,7 +110,8 @@ def announce_poisoned(own: Task, run_id: str, alias: str) -> None:
         try:
             raise WorkerLostError("the run is poisoned")  # the hooks need a traceback
         except WorkerLostError as error:
-            fail(own.app, message, error)
+            with run_metadata.of_run(run.tenant_id, json.dumps(run.metadata)):
+                fail(own.app, message, error)
         finally:
             current.attempt.reset(before)
 

@@ -59,6 +59,7 @@ def enqueue(
     expires: datetime | Seconds | None = None,
     serial_key: UniqueKey | None = None,
     timeout: Seconds | None = None,
+    metadata: Mapping[str, Any] | None = None,
     using: str | None = None,
 ) -> UUID:
     """Create one run of `task` and return its id.
@@ -76,6 +77,7 @@ def enqueue(
     The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
     A tenant's runs with one `serial_key` run one at a time, in the order of their enqueues.
     `timeout` is the time limit of each attempt. A task with `send_at_once` is committed by itself.
+    `metadata` is a JSON object, which is merged over the current metadata.
     """
     new = NewRun(
         task=task,
@@ -91,6 +93,7 @@ def enqueue(
         expires=expires,
         serial_key=serial_key,
         timeout=timeout,
+        metadata=metadata,
     )
     return create(new, using=using).run_id
 
@@ -306,7 +309,7 @@ def _copy_lines(rows: Sequence[Columns], now: datetime, added: int) -> str:
     """
     stamp = f"{now.isoformat()}Z"
     due_now = f"{stamp}\t{Run.Status.RUNNING}"
-    before_key, before_end = "\t" * (added > 0), "\t" * (added > 1)
+    before_key, before_end, before_metadata = ("\t" * (added > part) for part in range(3))
     lines = [
         f"{row.batch_id or ''}\t{'' if row.batch_stage is None else row.batch_stage}\t"
         f"{_start(row, now) if row.run_after or row.delay or row.serial_key else due_now}\t{stamp}\t{stamp}"
@@ -314,7 +317,7 @@ def _copy_lines(rows: Sequence[Columns], now: datetime, added: int) -> str:
         f"\t{row.queue_name}\t{row.backend}\t{row.retry_limit}\t{row.priority}\t{row.tick or ''}"
         f"\t{f'{now + row.expires_in}Z' if row.expires_in else row.expires_at or ''}"
         f"\t{row.trace_context or ''}{before_key}{row.serial_key or ''}{before_end}{row.on_end or ''}"
-        f"{before_end}{row.timeout or ''}\n"
+        f"{before_end}{row.timeout or ''}{before_metadata}{row.metadata or ''}\n"
         for row in rows
     ]
     return "".join(lines).replace("\\", "\\\\")

@@ -60,6 +60,7 @@ class RunView:
     batch_stage: int | None = None
     serial_key: str | None = field(default=None, repr=False)
     timeout: float | None = None
+    metadata: dict[str, Any] = field(default_factory=dict, repr=False)
 
 
 _STORED: Final = [column.name for column in fields(RunView) if column.name not in {"state", "saved_state"}]
@@ -76,7 +77,7 @@ def get(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = Non
         if (row := rows.order_by("pk").first()) is None:
             raise RunNotFound(wanted)
         moving_to = row.pop("moving_to")
-        run = RunView(state=row.pop("derived"), **row)
+        run = _view(row)
         if moving_to is not None:
             raise databases.InTransit(wanted, run)
         return run
@@ -86,7 +87,11 @@ def get(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = Non
 
 def views(queryset: QuerySet[Run]) -> list[RunView]:
     """Return the rows of `queryset` as `RunView`s."""
-    return [RunView(state=row.pop("derived"), **row) for row in _columns(queryset)]
+    return list(map(_view, _columns(queryset)))
+
+
+def _view(row: dict[str, Any]) -> RunView:
+    return RunView(state=row.pop("derived"), metadata=row.pop("metadata") or {}, **row)
 
 
 def _columns(queryset: QuerySet[Run], *others: str) -> QuerySet[Any, Any]:

@@ -7,7 +7,16 @@ from typing import Final
 
 from django.db.models import Func, IntegerField
 
-PAYLOADS: Final = ("args", "kwargs", "state", "result", "pending_signals", "errors", "followed_end")
+PAYLOADS: Final = (
+    "args",
+    "kwargs",
+    "state",
+    "result",
+    "pending_signals",
+    "errors",
+    "followed_end",
+    "metadata",
+)
 # The size of a run's largest payload as it is stored. It costs no read, but may be a hundredth of the text.
 STORED_BYTES: Final = Func(
     *(Func(name, function="pg_column_size") for name in PAYLOADS),

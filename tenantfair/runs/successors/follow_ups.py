@@ -18,7 +18,7 @@ from tenantfair.runs.new import Columns
 # A follow-up gets a new id, and the database computes its times.
 _TIMES: Final = ("run_after", "delay", "expires_at", "expires_in")
 _NOT_KEPT: Final = frozenset({"run_id", *_TIMES})
-_JSON_TEXTS: Final = frozenset({"args", "kwargs", "on_end"})
+_JSON_TEXTS: Final = frozenset({"args", "kwargs", "on_end", "metadata"})
 _BATCH: Final = 200
 
 

@@ -23,7 +23,7 @@ BEGIN
         BEGIN
             INSERT INTO tenantfair_run (
                 run_id, wake_at, expires_at, enqueued_at, updated_at, tenant_id, batch_id, batch_stage,
-                task_path, args, kwargs, queue_name, backend, retry_limit, priority, trace_context, on_end, timeout
+                task_path, args, kwargs, queue_name, backend, retry_limit, priority, trace_context, on_end, timeout, metadata
             )
             SELECT
                 CASE
@@ -37,12 +37,13 @@ BEGIN
                 coalesce(given.expires_at, c_now + given.expires_in),
                 c_now, c_now, nullif(p_batch.scope_key, ''), p_batch.batch_id, p_stage,
                 given.task_path, given.args::jsonb, given.kwargs::jsonb, given.queue_name, given.backend,
-                given.retry_limit, given.priority, given.trace_context, given.on_end::jsonb, given.timeout
+                given.retry_limit, given.priority, given.trace_context, given.on_end::jsonb, given.timeout,
+                given.metadata::jsonb
             FROM jsonb_array_elements(p_runs) WITH ORDINALITY AS element (run, place)
             CROSS JOIN jsonb_to_record(element.run) AS given (
                 run_id uuid, run_after timestamptz, delay interval, expires_at timestamptz, expires_in interval,
                 task_path text, args text, kwargs text, queue_name text, backend text,
-                retry_limit smallint, priority smallint, trace_context text, on_end text, timeout float8
+                retry_limit smallint, priority smallint, trace_context text, on_end text, timeout float8, metadata text
             )
             ORDER BY element.place;
             GET DIAGNOSTICS inserted = ROW_COUNT;

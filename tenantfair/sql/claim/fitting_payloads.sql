@@ -7,4 +7,5 @@ CASE WHEN sum(pg_column_size(payloads)) OVER (ROWS UNBOUNDED PRECEDING) <= {{ pa
 CASE WHEN sum(pg_column_size(payloads)) OVER (ROWS UNBOUNDED PRECEDING) <= {{ payload_budget }} THEN payloads.worker_ids END AS worker_ids,
 CASE WHEN sum(pg_column_size(payloads)) OVER (ROWS UNBOUNDED PRECEDING) <= {{ payload_budget }} THEN payloads.trace_context END AS trace_context,
 CASE WHEN sum(pg_column_size(payloads)) OVER (ROWS UNBOUNDED PRECEDING) <= {{ payload_budget }} THEN payloads.followed_end END AS followed_end,
+CASE WHEN sum(pg_column_size(payloads)) OVER (ROWS UNBOUNDED PRECEDING) <= {{ payload_budget }} THEN payloads.metadata END AS metadata,
 CASE WHEN sum(pg_column_size(payloads)) OVER (ROWS UNBOUNDED PRECEDING) <= {{ payload_budget }} THEN payloads.isolation END AS isolation

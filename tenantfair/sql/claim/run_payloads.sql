@@ -8,4 +8,5 @@ SELECT
     (run).worker_ids::text AS worker_ids,
     (run).trace_context,
     (run).followed_end::text AS followed_end,
+    (run).metadata::text AS metadata,
     {{ run_isolation }} AS isolation

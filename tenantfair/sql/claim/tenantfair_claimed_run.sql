@@ -18,11 +18,11 @@ BEGIN
     IF greatest(
         pg_column_size(v_run.args), pg_column_size(v_run.kwargs), pg_column_size(v_run.state),
         pg_column_size(v_run.pending_signals), pg_column_size(v_run.errors), pg_column_size(v_run.followed_end),
-        pg_column_size(v_run.result), pg_column_size(v_run.on_end)
+        pg_column_size(v_run.result), pg_column_size(v_run.on_end), pg_column_size(v_run.metadata)
     ) > 2048 THEN
-        SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+        SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
         INTO v_run.args, v_run.kwargs, v_run.state, v_run.errors, v_run.followed_end, v_run.result, v_run.on_end,
-            v_run.worker_ids;
+            v_run.metadata, v_run.worker_ids;
         -- The claim asks only whether any signal is pending.
         IF pg_column_size(v_run.pending_signals) > 32 THEN
             v_run.pending_signals := '[null]';

@@ -40,6 +40,7 @@ BEGIN
         'tenant_id', NEW.tenant_id,
         'args', NEW.args,
         'kwargs', NEW.kwargs,
+        'metadata', NEW.metadata,
         'trace_context', NEW.trace_context,
         'task_path', NEW.on_end -> 'task_path'::text,
         'queue_name', NEW.on_end -> 'queue_name'::text,

@@ -50,6 +50,7 @@ inserted AS (
         unnest(%(trace_context)s::text[]),
         {+unnest(%(serial_key)s::text[]),+}
         {++unnest(%(on_end)s::text[])::jsonb, unnest(%(timeout)s::float8[]),++}
+        {+++unnest(%(metadata)s::text[])::jsonb,+++}
         unnest(%(unique_key)s::text[]),
         unnest(%(debounce_key)s::text[])
     FROM clock

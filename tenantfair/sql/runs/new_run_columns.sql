@@ -2,4 +2,4 @@
 --
 -- A column from after 0015 is named only for runs that need it. A project's data migration may enqueue on that schema.
 wake_at, status, enqueued_at, updated_at, run_id, tenant_id, task_path, args, kwargs, queue_name, backend, retry_limit,
-priority, tick, expires_at, trace_context{+, serial_key+}{++, on_end, timeout++}
+priority, tick, expires_at, trace_context{+, serial_key+}{++, on_end, timeout++}{+++, metadata+++}

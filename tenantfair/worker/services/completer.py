@@ -24,7 +24,7 @@ from uuid import UUID
 
 from django.db import Error
 
-from tenantfair import metrics, runs
+from tenantfair import metrics, run_metadata, runs
 from tenantfair.db import sqlstates
 from tenantfair.db.deadlines import Deadline
 from tenantfair.metrics import by_task
@@ -375,7 +375,8 @@ class Completer(Service):
             lease, seconds = pending.held.lease, pending.seconds
             message, *arguments = end_line(lease, _ENDS.get(outcome, outcome), seconds)
             facts = {"outcome": outcome, **end_facts(lease, seconds)}
-            self.log.log(level, "run_settled", message, *arguments, **facts, **run_facts(lease))
+            with run_metadata.of_run(lease.tenant_id, pending.outcome.lease.metadata):
+                self.log.log(level, "run_settled", message, *arguments, **facts, **run_facts(lease))
 
     def _refuse(self, pending: _Pending) -> None:
         if pending.held.monitor.lost.is_set():

@@ -25,6 +25,13 @@ def errors(*names):
     return [{"exception_class_path": name, "traceback": f"{name}: <b>no"} for name in names]
 
 
+def test_metadata_is_shown_only_to_those_who_may_see_arguments(staff):
+    url = run_url(run_in("queued", metadata={"language": "<b>fr"}).pk)
+
+    assert 'Metadata: { "language": "<b>fr" }' in page_of(staff.get(url)).text
+    assert "language" not in page_of(person("view_run", name="other").get(url)).text
+
+
 def test_it_starts_with_what_the_run_is_and_hides_what_is_empty(staff):
     run = run_in("queued", args=["<b>"], tenant_id="<i>")
 

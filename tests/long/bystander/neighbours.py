@@ -4,6 +4,7 @@ Where a worker's maintenance serves both tenants, the bystander asks last and mu
 `scene.send()` and `scene.keep_up()` give a task the form of the set-up: a coroutine, or a Celery task.
 """
 
+import secrets
 from datetime import timedelta
 from functools import partial
 
@@ -11,11 +12,23 @@ from django.db import transaction
 from django.db.models import Max
 from django.utils import timezone
 
-from tenantfair import policy, runs
+from tenantfair import metadata, policy, runs
+from tenantfair.core.task_options import MAX_RETRY_LIMIT
 from tenantfair.db import Database
 from tenantfair.models import PeriodicTask, Run
+from tenantfair.run_metadata import MAX_BYTES
 from tenantfair.runs.upkeep.expiring import expire_in_batches
-from tests.long.bystander.tasks import LARGEST, debounced, misbehave, overrun, pausable, query, watched, work
+from tests.long.bystander.tasks import (
+    LARGEST,
+    addressed,
+    debounced,
+    misbehave,
+    overrun,
+    pausable,
+    query,
+    watched,
+    work,
+)
 from tests.support.db.refusals import allow
 from tests.support.db.rows import result
 from tests.support.db.threads import in_django_thread
@@ -109,6 +122,12 @@ def fails(scene):
 
 
 @row
+def asks_for_retries_for_ever(scene):
+    flood(THREADS, misbehave, "ask for a retry", retry_limit=MAX_RETRY_LIMIT)
+    scene.until(of(NEIGHBOUR).filter(failures__gt=3).exists, "a run has come back several times")
+
+
+@row
 def snoozes_waits_and_yields_for_ever(scene):
     flood(5, misbehave, "yield")
     flood(scene.size, misbehave, each=lambda number: {"args": [("snooze", "wait")[number % 2]]})
@@ -137,6 +156,14 @@ def has_the_largest_results(scene):
 def has_the_largest_states(scene):
     flood(3, misbehave, "save much")
     scene.until(of(NEIGHBOUR).filter(checkpoint_seq__gt=1).exists, "a state is read and saved again")
+
+
+@row
+def has_the_largest_metadata(scene):
+    # Random, so that PostgreSQL cannot compress it.
+    with metadata(x=secrets.token_urlsafe(MAX_BYTES)[: MAX_BYTES - len('{"x":""}')]):
+        flood(scene.size, misbehave, "snooze")
+    scene.until_starts(3 * THREADS)
 
 
 @row
@@ -187,6 +214,14 @@ def waits_for_its_rate_in_a_queue(scene):
     policy.configure(NEIGHBOUR, queue_rates={"default": {"rate": "1/h", "burst": 1}})
     flood(scene.size, work)
     scene.until_completions(1)
+
+
+@row
+def is_found_by_a_tenant_function(scene):
+    calls = [(NEIGHBOUR, scene.never)] * scene.size + [(BYSTANDER,)]
+    *_, own = runs.enqueue_many(runs.NewRun.of(addressed, *args) for args in calls)
+    assert (of(NEIGHBOUR).count(), runs.get(own).tenant_id) == (scene.size, BYSTANDER)
+    scene.until_starts(scene.lent)
 
 
 @row

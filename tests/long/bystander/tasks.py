@@ -13,6 +13,7 @@ from django.contrib.auth.models import User
 from django.db import connections
 
 from tenantfair import task
+from tenantfair.exceptions import RetryAfter
 from tenantfair.tenants import current_tenant
 from tests.long.processes import ledger
 from tests.long.processes.tasks import pass_gate
@@ -52,6 +53,11 @@ def pausable(context, gate=None):
     work.call(context, gate)
 
 
+@task(takes_context=True, tenant=lambda tenant, gate=None: tenant)
+def addressed(context, tenant, gate=None):
+    work.call(context, gate)
+
+
 @task(takes_context=True, on_end=work)
 def watched(context, gate=None):
     work.call(context, gate)
@@ -80,6 +86,8 @@ def misbehave(context, how):
                 context.yield_(state="x" * LARGEST)
             case "fail":
                 raise ValueError
+            case "ask for a retry":
+                raise RetryAfter(0)
             case "wait":
                 context.wait(timeout=0.01)
             case "yield":

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from copy import copy
 from typing import Any
 
 from django.db import connections
@@ -11,8 +10,9 @@ from django.db.utils import ConnectionHandler
 
 def connections_now() -> ConnectionHandler:
     """Return `connections` with the aliases of this moment. Django's loops fail if the aliases change."""
-    handler = copy(connections)  # it shares the connection objects
-    handler.settings = dict(connections.settings)
+    # A shallow copy, which shares the connection objects. `copy()` would cost an empty task a tenth more.
+    handler = object.__new__(type(connections))
+    vars(handler).update(vars(connections), settings=dict(connections.settings))
     return handler
 
 

@@ -97,7 +97,9 @@ def test_a_task_that_redirects_the_alias_gets_the_database_it_names(slot, in_pla
     assert (slot.run(switch), kept.closed) == (["postgres"], True)
 
 
-def test_a_session_that_the_server_has_ended_fails_no_run(slot):
+@pytest.mark.parametrize("trusted_seconds", [0, 600])
+def test_a_session_that_the_server_has_ended_fails_no_run(slot, monkeypatch, trusted_seconds):
+    monkeypatch.setattr(reuse, "_TRUSTED_SECONDS", trusted_seconds)
     first = slot.run(pid)
     sql(f"SELECT pg_terminate_backend({first}, 10000)", "default")
 
@@ -106,7 +108,8 @@ def test_a_session_that_the_server_has_ended_fails_no_run(slot):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("before", ["its reset", "its next task"])
-def test_a_session_that_falls_silent_holds_no_run_up(slot, before):
+def test_a_session_that_falls_silent_holds_no_run_up(slot, monkeypatch, before):
+    monkeypatch.setattr(reuse, "_TRUSTED_SECONDS", 0)
     ours, nobody = socket.socketpair()
     with ours, nobody:
         ours.setblocking(False)
@@ -118,6 +121,27 @@ def test_a_session_that_falls_silent_holds_no_run_up(slot, before):
 
         assert session_of_a_task(slot) is not kept
         assert kept.closed
+
+
+@pytest.mark.parametrize(("trusted_seconds", "trips"), [(600, 1), (0, 2)], ids=["at once", "after a pause"])
+def test_a_session_is_checked_only_if_it_has_been_idle(slot, monkeypatch, trusted_seconds, trips):
+    monkeypatch.setattr(reuse, "_TRUSTED_SECONDS", trusted_seconds)
+    first, sent, send = slot.run(pid), [], reuse._send
+    monkeypatch.setattr(reuse, "_send", lambda *arguments: sent.append(1) or send(*arguments))
+
+    assert (slot.run(pid), len(sent)) == (first, trips)
+
+
+def test_a_task_without_a_time_zone_gets_the_servers(slot, monkeypatch):
+    monkeypatch.setattr(reuse, "_TRUSTED_SECONDS", 600)
+
+    def look(zone):
+        connections[ALIAS].timezone_name = zone
+        return sql("SELECT current_setting('TimeZone'), pg_backend_pid()")
+
+    first, tokyo, last = (slot.run(partial(look, zone)) for zone in (None, "Asia/Tokyo", None))
+
+    assert (tokyo, last) == (["Asia/Tokyo", first[1]], first)
 
 
 def test_no_session_outlasts_an_outage_or_the_worker(slot):

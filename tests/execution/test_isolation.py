@@ -181,6 +181,15 @@ class TestConnections:
 
         assert len({*seeded, *drawn}) == 3
 
+    def test_nor_does_a_task_get_the_last_ones_user_or_sequence_value(self, slot, request):
+        sql("CREATE SEQUENCE drawn", "default")
+        request.addfinalizer(lambda: sql("DROP SEQUENCE drawn", "default"))
+        new = slot.run(lambda: sql(SESSION))
+        slot.run(lambda: sql("SELECT nextval('drawn')") and sql("SET SESSION AUTHORIZATION pg_monitor"))
+
+        assert slot.run(lambda: sql(SESSION)) == new
+        assert "not yet defined" in slot.outcome(lambda: sql("SELECT lastval()")).error["traceback"]
+
     def test_statements_that_the_driver_prepares_keep_working(self, slot):
         connections.settings[ALIAS]["OPTIONS"] |= {"server_side_binding": True, "prepare_threshold": 0}
 

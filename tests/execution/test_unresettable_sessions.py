@@ -1,4 +1,4 @@
-"""A session is closed after its task if DISCARD ALL would not make it like a new one."""
+"""A session is closed after its task if the reset would not make it like a new one."""
 
 import pytest
 from django.db import connection

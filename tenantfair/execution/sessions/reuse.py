@@ -1,6 +1,6 @@
 """Decides whether a session may serve the next task, and resets it for that.
 
-A session behind a pooler such as PgBouncer may not. DISCARD ALL would remove what the pooler has set up, and
+A session behind a pooler such as PgBouncer may not. The reset would remove what the pooler has set up, and
 in transaction mode it would reach a server session that other clients share. can_be_reset.sql lists others.
 """
 
@@ -12,6 +12,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, Final
 
 import psycopg
@@ -19,6 +20,7 @@ from django.db import connections
 from psycopg.pq import ExecStatus
 from psycopg.pq.abc import PGresult
 from psycopg.rows import tuple_row
+from psycopg.sql import SQL
 
 from tenantfair.conf import get_settings
 from tenantfair.db import internals
@@ -33,6 +35,8 @@ CATALOG_SECONDS: Final = 10.0
 _QUICK_SEARCH_SECONDS: Final = 0.5
 # A session that takes longer for its reset or its check is given up.
 _ANSWER_SECONDS: Final = 2.0
+# A session that has answered within this time is not asked again before its next task.
+_TRUSTED_SECONDS: Final = 0.05
 _NEW_SESSION: Final = {"autocommit": True, "read_only": None, "deferrable": None, "row_factory": tuple_row}
 
 
@@ -48,6 +52,8 @@ class Origin:
         # Whether the project's settings ask for a session that outlives a task.
         self.is_lasting = connection.settings_dict["CONN_MAX_AGE"] != 0 or is_pooled(connection)
         self.is_resettable = False
+        # What the last reset has set.
+        self.time_zone: str | None = None
         # The name belongs to the saved state. The value comes last, because the task may be interrupted.
         connection.connection._tenantfair_origin = None
         self.restore_driver = internals.save_driver_state(connection.connection)
@@ -80,9 +86,11 @@ def target_of(connection: Any) -> str:
     return repr([connection.alias, *(connection.settings_dict[key] for key in keys)])
 
 
-def libpq_variables() -> list[tuple[str, str | None]]:
+def libpq_variables() -> dict[Any, object]:
     """Return the environment variables with which a task can give new sessions another database or role."""
-    return sorted((name, os.environ.get(name)) for name in os.environ if name.startswith("PG"))
+    # Each task that queries scans them twice, and most of that time would go into decoding the names.
+    environ, prefix = (os.environb, b"PG") if os.supports_bytes_environ else (os.environ, "PG")
+    return {name: environ.get(name) for name in environ if name[:2] == prefix}
 
 
 def is_pooled(connection: Any) -> bool:
@@ -126,18 +134,22 @@ def prepare_for_pool(connection: Any) -> None:
         return
     origin = origin_of(session)
     with suppress(psycopg.Error):
-        if origin and reset_for_next_task(connection, origin) and resume(session, connection.timezone_name):
+        if origin and reset_for_next_task(connection, origin):
             connection._configure_connection(session)
             return
     internals.expire_pooled(session)
 
 
-def resume(session: psycopg.Connection[Any], time_zone: str | None) -> bool:
-    """Prepare a session for use after its reset. Return False if it does not answer."""
-    zone = time_zone.encode() if time_zone else None
+def resume(session: psycopg.Connection[Any], origin: Origin, time_zone: str | None, idle_for: float) -> bool:
+    """Prepare a session for use, `idle_for` seconds after its last answer. Return False if it is lost."""
     try:
+        if idle_for < _TRUSTED_SECONDS and time_zone == origin.time_zone:
+            # Neither waits. If the server has ended the session, one reads its message and the other fails.
+            session.pgconn.consume_input()
+            session.pgconn.consume_input()
+            return True
         with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
-            _send(session, statement("restore_session").encode(), zone)
+            _send(session, _reset_command(time_zone))
     except psycopg.Error:
         return False
     return not deadline.expired
@@ -174,10 +186,16 @@ def _reset(connection: Any, origin: Origin) -> bool:
     if internals.has_prepared(session):
         with session.transaction(force_rollback=True):
             pass  # a rollback makes psycopg forget those statements
-    _send(session, b"DISCARD ALL")
+    origin.time_zone = connection.timezone_name
+    _send(session, _reset_command(origin.time_zone))
     for _ in session.notifies(timeout=0):
         pass
     return True
+
+
+@lru_cache
+def _reset_command(time_zone: str | None) -> bytes:
+    return SQL(statement("reset_session")).format(time_zone=time_zone or None).as_bytes(None)
 
 
 def _has_own_way_to_connect(backend: Any) -> bool:
@@ -187,7 +205,7 @@ def _has_own_way_to_connect(backend: Any) -> bool:
 
 
 def _can_be_reset(session: psycopg.Connection[Any]) -> bool:
-    """Return whether DISCARD ALL makes the session like a new one. A pooler reports its own process id."""
+    """Return whether the reset makes the session like a new one. A pooler reports its own process id."""
     reply = _send(session, statement("can_be_reset").encode())
     return (reply.get_value(0, 0), reply.get_value(0, 1)) == (b"%d" % session.pgconn.backend_pid, b"t")
 
@@ -206,10 +224,9 @@ def _reads_custom_settings(session: psycopg.Connection[Any], known: Target) -> b
     return known.reads_custom_settings
 
 
-def _send(session: psycopg.Connection[Any], command: bytes, *values: bytes | None) -> PGresult:
+def _send(session: psycopg.Connection[Any], command: bytes) -> PGresult:
     """Run a command for a fraction of the CPU time of a cursor."""
-    # The compiled psycopg 3.2 accepts only a list.
-    reply = session.pgconn.exec_params(command, list(values)) if values else session.pgconn.exec_(command)
+    reply = session.pgconn.exec_(command)
     if reply.status == ExecStatus.FATAL_ERROR:
         raise psycopg.OperationalError("the session cannot be used again")
     return reply

@@ -106,7 +106,8 @@ class IdleSessions:
         target = reuse.target_of(connection)
         for idle in reversed(self._idle.copy()):
             if idle.origin.target == target and self._remove(idle):
-                if not idle.has_expired() and reuse.resume(idle.session, connection.timezone_name):
+                zone, idle_for = connection.timezone_name, time.monotonic() - idle.since
+                if not idle.has_expired() and reuse.resume(idle.session, idle.origin, zone, idle_for):
                     connection.close_at = idle.origin.close_at
                     connection.isolation_level = idle.origin.isolation_level
                     return idle.session

@@ -1,6 +1,6 @@
--- The process id of the server session that runs this statement, and whether DISCARD ALL makes it like a new one.
+-- The process id of the server session that runs this statement, and whether the reset makes it like a new one.
 --
--- DISCARD ALL removes what a login trigger has set. It leaves dblink's connections, and the global variables of
+-- The reset removes what a login trigger has set. It leaves dblink's connections, and the global variables of
 -- languages such as PL/Python.
 
 SELECT

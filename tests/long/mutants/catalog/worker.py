@@ -83,7 +83,9 @@ MUTANTS = (
         "isolate-session",
         "A task gets a database session in the state of a new one.",
         PythonFunction(
-            "tenantfair.execution.sessions.reuse._reset", "_send(session, b'DISCARD ALL')", "pass"
+            "tenantfair.execution.sessions.reuse._reset",
+            "_send(session, _reset_command(origin.time_zone))",
+            "pass",
         ),
         "execution/test_isolation.py::TestConnections::test_a_session_is_in_the_state_of_a_new_one[sync-globex-for ever]",
     ),

@@ -71,7 +71,7 @@ class TenantFairConfig(AppConfig):
             for framework in frameworks.enabled().values():
                 framework.ready()
         pre_migrate.connect(schema.prepare_unmigrated, sender=self, dispatch_uid="tenantfair.schema")
-        post_migrate.connect(policy.restore_policy_row, sender=self, dispatch_uid="tenantfair.policy")
+        post_migrate.connect(policy.boot.restore_policy_row, sender=self, dispatch_uid="tenantfair.policy")
         pre_save.connect(_rewind_cursor, sender=self.get_model("Policy"), dispatch_uid="tenantfair.cursor")
         pre_save.connect(_recount_batch, sender=self.get_model("Batch"), dispatch_uid="tenantfair.batch")
         if tenant_schemas.tenant_connection() is not None:

@@ -65,6 +65,7 @@ from tenantfair.tenants import (
     Tenantless,
     chosen_tenant,
     current_tenant,
+    is_in_tenantless_block,
     is_tenantless_task,
     run_tenant,
     tenant_text,
@@ -208,7 +209,8 @@ class TenantFairBackend(BaseTaskBackend):
         Raises `TaskResultDoesNotExist` for any other id, and `TaskResultMismatch` for an unknown task.
         """
         from tenantfair import runs
-        from tenantfair.execution import UnknownTask, resolve
+        from tenantfair.execution import UnknownTask
+        from tenantfair.execution.resolve import resolve
         from tenantfair.execution.results import from_view
 
         try:
@@ -305,7 +307,7 @@ class TenantFairBackend(BaseTaskBackend):
 
     def _unnamed_tenant(self) -> TenantKey | Tenantless | None:
         # Around `default_tenant()`, because subclasses override that.
-        return unless_refused(self.default_tenant())
+        return TENANTLESS if is_in_tenantless_block() else unless_refused(self.default_tenant())
 
     def _tenant_of(self, task: AnyTask, args: list[Any], kwargs: dict[str, Any]) -> TenantKey | Tenantless:
         """Return the tenant of a new run. Raises `InvalidTask` if one is required and there is none."""

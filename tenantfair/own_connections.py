@@ -12,7 +12,10 @@ def connections_now() -> ConnectionHandler:
     """Return `connections` with the aliases of this moment. Django's loops fail if the aliases change."""
     # A shallow copy, which shares the connection objects. `copy()` would cost an empty task a tenth more.
     handler = object.__new__(type(connections))
-    vars(handler).update(vars(connections), settings=dict(connections.settings))
+    # A project's own mapping is read key by key, while another thread may remove one.
+    aliases = connections.settings
+    found = {alias: each for alias in list(aliases) if (each := aliases.get(alias)) is not None}
+    vars(handler).update(vars(connections), settings=found)
     return handler
 
 

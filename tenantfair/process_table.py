@@ -56,7 +56,8 @@ def is_stopped(pid: int) -> bool:
 
 def wants_cpu(pid: int) -> bool:
     """Return whether a process's main thread runs, or waits for the CPU."""
-    return _status(pid) == psutil.STATUS_RUNNING
+    # On macOS, psutil reports every live process as running.
+    return not psutil.MACOS and _status(pid) == psutil.STATUS_RUNNING
 
 
 class Table:

@@ -162,6 +162,13 @@ def verify(using: str | None = None) -> None:
         raise SchemaMismatch(texts, remedy(databases.default(using).alias))
 
 
+def verify_for_worker(using: str) -> None:
+    """Do what `verify()` does, and also demand the last migration, which may change more than functions."""
+    verify(using)
+    if pending := pending_migrations(using):
+        raise SchemaMismatch([f"migration {name} is not applied" for name in pending], remedy(using))
+
+
 def problems(using: str | None = None) -> list[str]:
     """Return what keeps a worker from starting, one sentence each: what was found and what is needed."""
     return [problem.text for problem in diagnose(databases.default(using), manifest.entry_points())]

@@ -90,9 +90,10 @@ class RequestSource(ABC):
 class _Block:
     """The source of a `tenant()` block."""
 
-    tenant_id: str
+    # None in a block without a tenant.
+    tenant_id: str | None
 
-    def __call__(self) -> str:
+    def __call__(self) -> str | None:
         return self.tenant_id
 
 
@@ -156,9 +157,9 @@ def validate_scope(tenant_id: object) -> str:
 
 
 @contextmanager
-def tenant(tenant_id: TenantKey) -> Iterator[None]:
+def tenant(tenant_id: TenantKey | Tenantless) -> Iterator[None]:
     """Make `tenant_id` current in the block and in its `on_commit()` callbacks, but in no other thread."""
-    scope = partial(tenant_from, _Block(validate_tenant(tenant_id)))
+    scope = partial(tenant_from, _Block(None if tenant_id is TENANTLESS else validate_tenant(tenant_id)))
     with scope(), commit_callbacks.bound_to(scope):
         yield
 
@@ -192,7 +193,7 @@ def keep_from_new_threads(*others: ContextVar[Any]) -> None:
 
 def current_tenant() -> str | None:
     """Return the tenant made current by `tenant()`, else that of the running task, else None."""
-    return chosen_tenant() or _of_run.get() or None
+    return None if is_in_tenantless_block() else chosen_tenant() or _of_run.get() or None
 
 
 def chosen_tenant() -> str | None:
@@ -204,6 +205,11 @@ def chosen_tenant() -> str | None:
 def is_in_tenant_block() -> bool:
     """Return whether the caller has named the current tenant with `tenant()`."""
     return isinstance(_current.get(), _Block)
+
+
+def is_in_tenantless_block() -> bool:
+    """Return whether the caller is inside `tenant(TENANTLESS)`."""
+    return isinstance(source := _current.get(), _Block) and source.tenant_id is None
 
 
 def unless_refused(tenant_id: TenantKey | Tenantless | None) -> TenantKey | Tenantless | None:

@@ -28,12 +28,13 @@ from tenantfair.core.task_options import signature_of
 from tenantfair.db import Database, scopes
 from tenantfair.db.transactions import kept_usable
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.execution import LeaseMonitor, RunContext, ctrl_c, from_lease, in_memory
+from tenantfair.execution import LeaseMonitor, RunContext, ctrl_c, in_memory
 from tenantfair.execution.context import Attempt
 from tenantfair.execution.ended import Ended, EndState, stored_end
 from tenantfair.execution.execute import Steps
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.poisoned import report_poisoned
+from tenantfair.execution.results import from_lease
 from tenantfair.immediate import ImmediateBackend
 from tenantfair.models import Run
 from tenantfair.moving import forwarding

@@ -48,7 +48,7 @@ def test_every_installed_function_and_trigger_is_one_that_is_needed(alias: str) 
 
     assert functions == schema.FUNCTIONS
     triggers = {each.name: each.detail for each in objects if each.kind == "trigger"}
-    assert triggers == schema.TRIGGERS | {"tenantfair_partition.tenantfair_shipment_guard": ""}
+    assert triggers == schema.TRIGGERS
     assert [each for each in objects if each.fault] == []
 
 
@@ -216,9 +216,11 @@ def test_only_the_doctor_demands_inner_functions_and_a_later_release_may_change_
     assert (schema.diagnose(Database(alias)), schema.object_problems(alias)) == ([], [])
 
 
-def test_the_last_migration_is_demanded_unless_its_functions_are_there(alias):
+def test_the_last_migration_is_demanded_by_a_worker_or_if_its_functions_are_missing(alias):
     execute(alias, f"DELETE FROM django_migrations WHERE name = '{schema.shipped_migrations()[-1]}'")
     assert schema.problems(alias) == []
+    with pytest.raises(SchemaMismatch, match="is not applied"):
+        schema.verify_for_worker(alias)
 
     execute(alias, "CREATE OR REPLACE FUNCTION tenantfair_actor() RETURNS text LANGUAGE sql AS 'SELECT NULL'")
     assert schema.problems(alias) == [f"migration {schema.shipped_migrations()[-1]} is not applied"]

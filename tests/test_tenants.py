@@ -92,7 +92,7 @@ class TestCurrentTenant:
 
         assert current_tenant() is None
 
-    @pytest.mark.parametrize("invalid", ["", None, " a", TENANTLESS])
+    @pytest.mark.parametrize("invalid", ["", None, " a"])
     def test_only_a_tenant_can_be_current(self, invalid: Any) -> None:
         with pytest.raises(InvalidTenant), tenant(invalid):
             pass

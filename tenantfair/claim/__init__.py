@@ -1,7 +1,7 @@
 """Claims runs. `claim_due()` is the entry point for both engines."""
 
 from tenantfair.claim.claiming import claim_due
-from tenantfair.claim.engines import Legacy, TenantFair, get_engine
+from tenantfair.claim.engines import Legacy, TenantFair
 from tenantfair.claim.parking import due_work_exists, next_claim_in, sweep
 from tenantfair.claim.records import Call, ClaimBatch, Engine, Lease, Poisoned
 
@@ -15,7 +15,6 @@ __all__ = [
     "TenantFair",
     "claim_due",
     "due_work_exists",
-    "get_engine",
     "next_claim_in",
     "sweep",
 ]

@@ -165,7 +165,7 @@ def validate_expires(value: object) -> float:
 
 def validate_timeout(value: object) -> float:
     """Return a time limit in seconds, or raise `InvalidRun`."""
-    return _positive_seconds(value, "timeout", "no time limit")
+    return _positive_seconds(value, "timeout", "the default")
 
 
 def _flag(value: object, what: str) -> bool:

@@ -10,8 +10,7 @@ from tenantfair.execution.context import (
 from tenantfair.execution.control import TaskInterrupted
 from tenantfair.execution.ended import Ended
 from tenantfair.execution.execute import execute
-from tenantfair.execution.resolve import UnknownTask, resolve
-from tenantfair.execution.results import change, from_lease, task_errors
+from tenantfair.execution.resolve import UnknownTask
 
 __all__ = [
     "AttemptEnded",
@@ -20,9 +19,5 @@ __all__ = [
     "RunContext",
     "TaskInterrupted",
     "UnknownTask",
-    "change",
     "execute",
-    "from_lease",
-    "resolve",
-    "task_errors",
 ]

@@ -7,6 +7,6 @@ The gauges of the whole domain are in `tenantfair.monitoring.prometheus`.
 
 from tenantfair.metrics.exposition import CONTENT_TYPE, render
 from tenantfair.metrics.families import FAMILIES, Family
-from tenantfair.metrics.store import connect, increment, reset, snapshot
+from tenantfair.metrics.store import connect, increment, snapshot
 
-__all__ = ["CONTENT_TYPE", "FAMILIES", "Family", "connect", "increment", "render", "reset", "snapshot"]
+__all__ = ["CONTENT_TYPE", "FAMILIES", "Family", "connect", "increment", "render", "snapshot"]

@@ -6,7 +6,7 @@ domain is made on each database. A tenant id of None is the tenantless scope. A 
 transaction locks its row until that transaction ends.
 """
 
-from tenantfair.policy.boot import SyncResult, restore_policy_row, synchronize
+from tenantfair.policy.boot import SyncResult, synchronize
 from tenantfair.policy.domain import (
     DefaultPolicy,
     QueueLimit,
@@ -47,7 +47,6 @@ __all__ = [
     "put_reaper",
     "put_scan_budget",
     "reset_override",
-    "restore_policy_row",
     "resume",
     "resume_domain",
     "resume_queue",

@@ -143,7 +143,7 @@ class DatabaseState:
     def _verify_schema(self) -> None:
         # Read first, so that a migration that commits meanwhile is noticed the next time.
         migrations = schema.applied_migrations(self.config.using)
-        schema.verify(self.config.using)
+        schema.verify_for_worker(self.config.using)
         self._migrations = migrations
 
 

@@ -115,7 +115,7 @@ def test_e003_another_vendor(settings: Any) -> None:
 
         assert list(found([alias])) == ["tenantfair.E003"]
         assert schema.problems(alias) == ["found the database vendor sqlite, need postgresql"]
-        policy.restore_policy_row(using=alias)
+        policy.boot.restore_policy_row(using=alias)
 
 
 @database

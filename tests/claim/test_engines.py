@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from django.db import connection, transaction
 
-from tenantfair.claim import Engine, claim_due, get_engine
-from tenantfair.claim.engines import Legacy, TenantFair
+from tenantfair.claim import Engine, claim_due
+from tenantfair.claim.engines import Legacy, TenantFair, get_engine
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.sql import load
 from tests.support.claims import LEASE, MAX_ATTEMPTS, NOW, ClaimDomain, at, open_claim_domain

@@ -14,7 +14,8 @@ from tenantfair.backend import Options
 from tenantfair.compat import InvalidTaskBackend
 from tenantfair.core import payloads, values
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
-from tenantfair.execution import UnknownTask, resolve
+from tenantfair.execution import UnknownTask
+from tenantfair.execution.resolve import resolve
 from tenantfair.tenants import validate_tenant
 
 # With lone surrogates, which a command line can hold, and with the characters that have rules of their own.

@@ -190,6 +190,19 @@ def test_the_examples_of_a_page_work(page: Path, monkeypatch: pytest.MonkeyPatch
         running.check_settings()
 
 
+@pytest.mark.parametrize("page", EXAMPLES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_the_settings_of_a_page_can_follow_those_of_the_quick_start(page: Path, monkeypatch) -> None:
+    def of_settings(page):
+        return [each for each in blocks(page) if each.file and each.file[0].endswith("settings.py")]
+
+    monkeypatch.setenv("METRICS_TOKEN", "a secret")
+    namespace = {"INSTALLED_APPS": [], "MIDDLEWARE": []}  # from startproject
+    for block in [of_settings(ROOT / "README.md")[0], *(each for each in of_settings(page) if each.is_run)]:
+        exec(beside(block.text), namespace)
+
+    assert "tenantfair" in namespace["INSTALLED_APPS"]
+
+
 @pytest.mark.parametrize("page", pages(), ids=lambda page: str(page.relative_to(ROOT)))
 def test_a_block_that_is_not_run_says_why(page: Path) -> None:
     for block in blocks(page):

@@ -21,8 +21,9 @@ from tenantfair import claim, metrics, policy, runs
 from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTaskResult, TaskContext, signals
 from tenantfair.exceptions import InvalidPayload, StaleClaim
-from tenantfair.execution import LeaseMonitor, RunContext, UnknownTask, execute, resolve
+from tenantfair.execution import LeaseMonitor, RunContext, UnknownTask, execute
 from tenantfair.execution.context import Attempt
+from tenantfair.execution.resolve import resolve
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Released, Retry, Snoozed, Waiting, Yielded
 from tests.support import tasks
 from tests.support.factories import policy_in_force
@@ -717,13 +718,13 @@ class TestCheckpoints:
     def test_a_refused_checkpoint_is_counted(self, claimed: Any) -> None:
         lease = claimed(tasks.with_context_swallowing, ["checkpoint", {"state": 1}])
         runs.interrupt(lease.run_id)
-        metrics.reset()
+        metrics.store.reset()
 
         execute(lease)
 
         key = ("tenantfair_fences_lost_total", (("operation", "checkpoint"),))
         assert metrics.snapshot()[key] == 1
-        metrics.reset()
+        metrics.store.reset()
 
     def test_a_coroutine_saves_state_too(self, claimed: Any) -> None:
         lease = claimed(tasks.with_context_async, "saved")

@@ -173,6 +173,17 @@ class TestConnections:
 
         assert [slot.run(lambda: sql("SELECT current_user")) for _ in range(3)] == [["pg_monitor"]] * 3
 
+    def test_a_session_serves_no_other_user(self, slot, request, name):
+        sql("CREATE ROLE tf_other LOGIN PASSWORD 'other'", "default")
+        request.addfinalizer(lambda: sql("DROP ROLE tf_other", "default"))
+        connections.settings[ALIAS] |= {"PASSWORD": connections.settings[ALIAS]["PASSWORD"] or "other"}
+        first = slot.run(lambda: sql("SELECT session_user"))
+
+        connections.settings[ALIAS] |= {"USER": "tf_other"}
+
+        # Django's pool keeps the user with which it was made.
+        assert slot.run(lambda: sql("SELECT session_user")) == (first if name == "pool" else ["tf_other"])
+
     def test_a_seed_does_not_decide_the_next_tasks_random_numbers(self, slot):
         seeded = slot.run(lambda: sql("SELECT setseed(0.5)") and sql("SELECT random()"))
         slot.run(lambda: sql("SELECT setseed(0.5)"))

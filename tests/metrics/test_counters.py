@@ -19,9 +19,9 @@ from tenantfair.signals import claim_observed
 def counting() -> Iterator[None]:
     """Counters start at nothing and are fed by the signal."""
     metrics.connect()
-    metrics.reset()
+    metrics.store.reset()
     yield
-    metrics.reset()
+    metrics.store.reset()
 
 
 def observe(**values: Any) -> None:

@@ -434,7 +434,7 @@ def test_a_move_that_cannot_work_writes_nothing(east, settings):
 def test_a_database_on_which_no_worker_has_started_is_initialised(east):
     for alias in BOTH:
         Policy.objects.using(alias).all()._raw_delete(alias)
-        policy.restore_policy_row(using=alias)
+        policy.boot.restore_policy_row(using=alias)
     ids = [enqueue() for _ in range(4)]
     before = everything()
 

@@ -369,7 +369,7 @@ def test_an_existing_row_survives_post_migrate() -> None:
     policy.synchronize()
     before = stored()
 
-    policy.restore_policy_row(using="default")
+    policy.boot.restore_policy_row(using="default")
 
     assert stored() == before
 
@@ -379,7 +379,7 @@ def test_post_migrate_waits_for_nobody_who_writes_the_row() -> None:
     with sessions() as session:
         script(session(), "BEGIN", "UPDATE tenantfair_policy SET scan_ring_position = 1")
 
-        policy.restore_policy_row(using="default")
+        policy.boot.restore_policy_row(using="default")
 
 
 @pytest.mark.slow

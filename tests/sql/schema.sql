@@ -211,7 +211,6 @@ CREATE TRIGGER tenantfair_partition_changed AFTER INSERT OR UPDATE OF max_active
 CREATE TRIGGER tenantfair_partition_deleted AFTER DELETE ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_forget_absorbed();
 CREATE TRIGGER tenantfair_partition_held BEFORE UPDATE OF paused ON tenantfair_partition FOR EACH ROW WHEN (((num_nonnulls(old.moved_to, old.moving_from) > 0) AND (num_nonnulls(new.moved_to, new.moving_from) > 0))) EXECUTE FUNCTION tenantfair_partition_held();
 CREATE TRIGGER tenantfair_partition_schedule AFTER INSERT ON tenantfair_partition FOR EACH ROW EXECUTE FUNCTION tenantfair_partition_schedule();
-CREATE TRIGGER tenantfair_shipment_guard BEFORE UPDATE OF move_state, moved_to ON tenantfair_partition FOR EACH ROW WHEN ((new.move_state ?| ARRAY['batch'::text, 'batches'::text])) EXECUTE FUNCTION tenantfair_shipment_guard();
 
 
 CREATE UNLOGGED TABLE tenantfair_pending (
@@ -1146,16 +1145,6 @@ CREATE FUNCTION tenantfair_fold_batches(p_notes tenantfair_pending[])
     SET search_path=<schema>, pg_temp;
 
 
-CREATE FUNCTION tenantfair_follow_up(p_after bigint, OUT passed bigint, OUT created integer)
-    RETURNS record
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
-    SET enable_bitmapscan=off
-    SET enable_seqscan=off
-    SET lock_timeout=1ms
-    SET plan_cache_mode=force_generic_plan
-    SET search_path=<schema>, pg_temp;
-
-
 CREATE FUNCTION tenantfair_follow_up_on(p_ids bigint[], OUT passed integer, OUT created integer)
     RETURNS record
     LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
@@ -1172,6 +1161,12 @@ CREATE FUNCTION tenantfair_forget_absorbed()
     SET enable_bitmapscan=off
     SET enable_seqscan=off
     SET plan_cache_mode=force_generic_plan
+    SET search_path=<schema>, pg_temp;
+
+
+CREATE FUNCTION tenantfair_give_keys(p_notes tenantfair_pending[])
+    RETURNS TABLE(due_scope text, due_queue text)
+    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
     SET search_path=<schema>, pg_temp;
 
 
@@ -1675,12 +1670,6 @@ CREATE FUNCTION tenantfair_partition_schedule()
     SET search_path=<schema>, pg_temp;
 
 
-CREATE FUNCTION tenantfair_pass_keys(p_notes tenantfair_pending[])
-    RETURNS SETOF text
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
-    SET search_path=<schema>, pg_temp;
-
-
 CREATE FUNCTION tenantfair_paused_since(p_run_id uuid, p_due_at timestamp with time zone)
     RETURNS timestamp with time zone
     LANGUAGE sql STABLE PARALLEL UNSAFE SECURITY INVOKER;
@@ -2083,13 +2072,6 @@ CREATE FUNCTION tenantfair_sets(p_request tenantfair_request, p_policy tenantfai
         opens_at timestamp with time zone,
         is_scarce boolean)
     LANGUAGE plpgsql STABLE PARALLEL UNSAFE SECURITY INVOKER;
-
-
-CREATE FUNCTION tenantfair_shipment_guard()
-    RETURNS trigger
-    LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY INVOKER
-    SET enable_seqscan=off
-    SET search_path=<schema>, pg_temp;
 
 
 CREATE FUNCTION tenantfair_slots_used(p_run tenantfair_run,

@@ -77,7 +77,7 @@ def until_completed(run_id):
 
 
 def until_connected(worker):
-    metrics.reset()
+    metrics.store.reset()
     until(lambda: sessions() == 3 and WorkerStatus.objects.exists(), "the worker has connected")
     until(lambda: IDLE_POLLS in metrics.snapshot(), "the dispatcher has polled")
     return worker._runtimes[0]

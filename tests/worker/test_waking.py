@@ -24,9 +24,9 @@ pytestmark = pytest.mark.django_db(transaction=True)
 @pytest.fixture(autouse=True)
 def policy_and_clean_metrics():
     policy.synchronize()
-    metrics.reset()
+    metrics.store.reset()
     yield
-    metrics.reset()
+    metrics.store.reset()
 
 
 def enqueue(count=1, **options):

@@ -45,9 +45,9 @@ pytestmark = pytest.mark.django_db(transaction=True)
 @pytest.fixture(autouse=True)
 def counting() -> Iterator[None]:
     policy_in_force()
-    metrics.reset()
+    metrics.store.reset()
     yield
-    metrics.reset()
+    metrics.store.reset()
 
 
 @pytest.fixture

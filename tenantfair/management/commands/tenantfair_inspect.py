@@ -12,6 +12,7 @@ from django.core.management.base import CommandParser
 from tenantfair import policy
 from tenantfair.conf import get_settings
 from tenantfair.core.display import scope_label
+from tenantfair.db import Database
 from tenantfair.management.base import (
     Answer,
     DomainCommand,
@@ -24,6 +25,7 @@ from tenantfair.management.base import (
 )
 from tenantfair.management.output import OPTION_HEADER, domain_lines, json_value, option_cells, table_of_used
 from tenantfair.policy import DefaultPolicy, Inspection
+from tenantfair.policy.boot import read_as_synchronized
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.tenants import TENANTLESS_SCOPE
 
@@ -64,7 +66,9 @@ class Command(DomainCommand):
         scope_keys = policy.list_scopes(options["limit"], using=alias) if only is None else [only]
         default = policy.get_default(using=alias)
         count_limit = None if options["exact"] else COUNT_LIMIT
-        by_scope = policy.inspect_many(scope_keys, count_limit=count_limit, using=alias)
+        read = partial(policy.inspect_many, scope_keys, count_limit=count_limit, using=alias)
+        by_settings = read_as_synchronized(Database(alias), read) if default.mode == "legacy" else None
+        by_scope = by_settings or read()
         inspections = [by_scope[scope_key] for scope_key in scope_keys]
         header = (*HEADER, "STOPPING", "OVER CAP", *OPTION_HEADER, "HELD BY", "UNTIL")
         table = table_of_used(header, [_cells(inspection) for inspection in inspections], always=len(HEADER))

@@ -1,6 +1,6 @@
 """Finishes the handovers of serial keys that a commit had to leave, and reads who waits for whom.
 
-The rule itself is `tenantfair_pass_keys`, which runs at each commit (decision 0053).
+The rule itself is `tenantfair_give_keys`, which runs at each commit (decision 0053).
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ DECLARE
     v_key_notes    tenantfair_pending[];
     v_must_lock    boolean[];
     v_count  integer := 0;
-    v_passed text[];
+    v_passed record;
     v_place  integer;
     v_now    timestamptz;
     v_marker text;
@@ -156,10 +156,10 @@ BEGIN
 
     IF v_key_notes IS NOT NULL THEN
         v_places := jsonb_object(v_scopes, ARRAY (SELECT generate_series(1, v_count)::text));
-        FOR v_passed IN SELECT lane::text[] FROM tenantfair_pass_keys(v_key_notes) AS lane LOOP
-            v_place := v_places ->> v_passed[1];
+        FOR v_passed IN SELECT * FROM tenantfair_give_keys(v_key_notes) LOOP
+            v_place := v_places ->> v_passed.due_scope;
             v_due[v_place] := least(v_due[v_place], v_now);
-            v_queues[v_place] := tenantfair_with_queue(v_queues[v_place], v_passed[2]);
+            v_queues[v_place] := tenantfair_with_queue(v_queues[v_place], v_passed.due_queue);
         END LOOP;
     END IF;
 

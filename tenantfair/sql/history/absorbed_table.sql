@@ -1,4 +1,4 @@
--- The enqueues that a run absorbed before its start, until a start has seen them (tenantfair_follow_up).
+-- The enqueues that a run absorbed before its start, until a start has seen them (tenantfair_follow_up_on).
 --
 -- One row for each key and transaction. `run` has the columns of the run that the enqueue would have inserted. Only
 -- functions that run as the owner use the table, so no role needs a right on it.

@@ -178,7 +178,7 @@ def _worker(process: WorkerProcess, flags: dict[str, Any]) -> Worker:
 def _is_migrated(aliases: list[str] | None) -> bool:
     try:
         for alias in aliases or get_settings().aliases:
-            schema.verify(alias)
+            schema.verify_for_worker(alias)
     except (Error, SchemaMismatch):
         return False
     finally:

@@ -281,7 +281,7 @@ def flushes(tables: tuple[str, ...], *, autocommit: bool = False) -> Operation:
 
         flush = connection.ops.sql_flush(no_style(), tables, reset_sequences=False, allow_cascade=False)
         connection.ops.execute_sql_flush(flush)
-        policy.restore_policy_row(using="default")
+        policy.boot.restore_policy_row(using="default")
         return Told("flushed")
 
     return Operation("flush", work, autocommit=autocommit)

@@ -355,7 +355,7 @@ def test_a_task_that_enqueues_counts_itself_and_fails_as_by_any_error(settings, 
 
 def test_a_refusal_is_counted_and_its_message_names_no_tenant(settings):
     default_quota(settings, 1)
-    metrics.reset()
+    metrics.store.reset()
     with pytest.raises(BacklogFull) as refused:
         runs.enqueue_many(many(2))
     assert "tenantfair_backlog_refusals_total 1" in metrics.render()

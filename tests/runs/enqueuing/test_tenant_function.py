@@ -96,3 +96,11 @@ def test_a_coroutine_function_is_refused():
 
     with pytest.raises(InvalidTask, match="synchronous"):
         task(tenant=find)(echoed.func)
+
+
+@every_way
+def test_a_block_can_ask_for_no_tenant(send):
+    with tenant("outer"), tenant(runs.TENANTLESS):
+        send(0)
+
+    assert tenants() == [None]

@@ -48,7 +48,7 @@ class Backend(TenantFairBackend):
 def _backend(settings):
     settings.TASKS = {"default": {"BACKEND": f"{__name__}.Backend", "QUEUES": []}}
     policy.synchronize()
-    metrics.reset()
+    metrics.store.reset()
     SEEN.clear()
 
 

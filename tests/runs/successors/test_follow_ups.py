@@ -252,17 +252,6 @@ def test_tenants_take_turns_and_a_follow_up_that_becomes_due_joins_them(monkeypa
     assert "".join(created.values_list("tenant_id", flat=True)) == "aabaacaa"
 
 
-def test_the_function_of_earlier_workers_goes_by_ids():
-    enqueue(), enqueue(tenant_id="globex")
-    with request(lambda: (enqueue(), enqueue(tenant_id="globex"))):
-        drain()
-    [(_, [last])] = DATABASE.rows("absorbed_ids", {"known": ["acme"]})
-    call = "SELECT * FROM tenantfair_follow_up(%s)"
-    with connection.cursor() as cursor:
-        answers = [cursor.execute(call, [after]).fetchone() for after in (0, last - 1, last)]
-    assert answers == [(last - 1, 1), (last, 1), (None, 0)]
-
-
 def test_a_pass_ends_though_records_keep_coming():
     enqueue(), enqueue()
     steps = 0

@@ -34,9 +34,9 @@ pytestmark = pytest.mark.django_db(transaction=True)
 def counting(unshared_threads) -> Iterator[None]:
     policy_in_force()
     metrics.connect()
-    metrics.reset()
+    metrics.store.reset()
     yield
-    metrics.reset()
+    metrics.store.reset()
 
 
 def events(name: str) -> float:
@@ -553,7 +553,7 @@ def test_stop_ends_the_wait_for_threads(monkeypatch: pytest.MonkeyPatch) -> None
 def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     asking = Asking(monkeypatch)
     run_in("queued")
-    metrics.reset()
+    metrics.store.reset()
 
     with ExitStack() as somebody_elses_turn:
         somebody_elses_turn.enter_context(_turns["default"])

@@ -28,9 +28,9 @@ FAR = datetime(2999, 1, 1, tzinfo=UTC)
 @pytest.fixture(autouse=True)
 def counting() -> Iterator[None]:
     policy_in_force()
-    metrics.reset()
+    metrics.store.reset()
     yield
-    metrics.reset()
+    metrics.store.reset()
 
 
 def beat_now(heartbeat: Heartbeat) -> None:

@@ -287,7 +287,7 @@ def lose_wakeups():
 @pytest.mark.parametrize("until_idle", [False, True])
 def test_a_lost_wakeup_is_swept_logged_and_counted(until_idle, caplog):
     policy.synchronize()
-    metrics.reset()
+    metrics.store.reset()
     runs.enqueue(report, tenant_id="secret")
     lose_wakeups()
     assert not claim.due_work_exists()
@@ -312,7 +312,7 @@ def test_sweeps_are_five_seconds_apart_and_go_around_the_ring(monkeypatch):
 
     def sweep_after(seconds):
         lose_wakeups()
-        metrics.reset()
+        metrics.store.reset()
         clock.now += seconds
         service._sweep()
         return metrics.snapshot().get(("tenantfair_lost_wakeups_total", ()), 0)

@@ -23,9 +23,9 @@ HOUR = timedelta(hours=1)
 
 @pytest.fixture(autouse=True)
 def counting():
-    metrics.reset()
+    metrics.store.reset()
     yield
-    metrics.reset()
+    metrics.store.reset()
 
 
 def test_the_counters_are_served_until_the_server_stops():

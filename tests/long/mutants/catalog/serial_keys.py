@@ -9,26 +9,26 @@ MUTANTS = (
         "serial-one-holder",
         "A key that is held is not given again.",
         SqlFunction(
-            "tenantfair_pass_keys", "ORDER BY key_held_since, enqueued_at, id", "ORDER BY enqueued_at, id"
+            "tenantfair_give_keys", "ORDER BY key_held_since, enqueued_at, id", "ORDER BY enqueued_at, id"
         ),
         f"{KEYS}test_an_open_enqueue_holds_nothing_up_and_does_not_take_the_key_by_its_age",
     ),
     Mutant(
         "serial-order",
         "A free key goes to its oldest run.",
-        SqlFunction("tenantfair_pass_keys", "enqueued_at, id LIMIT 1", "id DESC LIMIT 1"),
+        SqlFunction("tenantfair_give_keys", "enqueued_at, id LIMIT 1", "id DESC LIMIT 1"),
         f"{KEYS}test_a_priority_does_not_reorder_a_key",
     ),
     Mutant(
         "serial-cancelled",
         "A cancelled run that executes keeps its key.",
-        SqlFunction("tenantfair_pass_keys", "serial_key = v_key AND not_before > c_now", "false"),
+        SqlFunction("tenantfair_give_keys", "serial_key = v_key AND not_before > c_now", "false"),
         f"{KEYS}test_a_cancelled_run_keeps_its_key_until_its_task_has_stopped",
     ),
     Mutant(
         "serial-retried-handover",
         "A handover that meets a lock is made later.",
-        SqlFunction("tenantfair_pass_keys", "IF NOT FOUND THEN", "IF false THEN"),
+        SqlFunction("tenantfair_give_keys", "IF NOT FOUND THEN", "IF false THEN"),
         f"{KEYS}test_a_locked_next_run_is_neither_waited_for_nor_overtaken",
     ),
     Mutant(
@@ -50,13 +50,13 @@ MUTANTS = (
     Mutant(
         "serial-move",
         "No key is passed on while its tenant moves.",
-        SqlFunction("tenantfair_pass_keys", "CONTINUE WHEN v_is_moving;", ""),
+        SqlFunction("tenantfair_give_keys", "CONTINUE WHEN v_is_moving;", ""),
         "moving/test_serial_keys.py::test_a_run_that_reaches_the_target_first_still_comes_last",
     ),
     Mutant(
         "serial-hold",
         "A move's source gives no key to a run that came after the hold.",
-        SqlFunction("tenantfair_pass_keys", "v_enqueued_at >= v_held_at", "false"),
+        SqlFunction("tenantfair_give_keys", "v_enqueued_at >= v_held_at", "false"),
         "moving/test_serial_keys.py::test_processes_that_switch_one_by_one_keep_the_order",
     ),
     Mutant(

@@ -1,11 +1,10 @@
 -- Gives each noted key that has no holder to its oldest run. The fold calls it with the tenants' counts locked, so of
--- two commits about one key the later sees the earlier. Returns the tenant and the queue of each run that it makes due,
--- as the text of an array, because 0.10.0 checks the type of the result.
-CREATE OR REPLACE FUNCTION tenantfair_pass_keys(p_notes tenantfair_pending[])
-    RETURNS SETOF text
+-- two commits about one key the later sees the earlier. Returns the tenant and the queue of each run that it makes due.
+CREATE OR REPLACE FUNCTION tenantfair_give_keys(p_notes tenantfair_pending[])
+    RETURNS TABLE (due_scope text, due_queue text)
     LANGUAGE plpgsql
     SET search_path FROM CURRENT
-AS $tenantfair_pass_keys$
+AS $tenantfair_give_keys$
 DECLARE
     c_now CONSTANT timestamptz := clock_timestamp();
     -- Further keys are left to the workers, so that the counts are not locked for long.
@@ -69,8 +68,8 @@ BEGIN
         IF NOT FOUND THEN
             INSERT INTO tenantfair_handover (scope_key, serial_key) VALUES (v_scope, v_key);
         ELSE
-            RETURN NEXT ARRAY[v_scope, v_queue]::text;
+            RETURN QUERY VALUES (v_scope, v_queue);
         END IF;
     END LOOP;
 END
-$tenantfair_pass_keys$;
+$tenantfair_give_keys$;

@@ -24,7 +24,7 @@ _LAZY = {
     "RunContext": "tenantfair.execution",
     "metadata": "tenantfair.run_metadata",
     "current_metadata": "tenantfair.run_metadata",
-    "process_kind": "tenantfair.process_kinds",
+    "process_kind": "tenantfair.processes.process_kinds",
     "InvalidTask": "tenantfair.compat",
 }
 

@@ -48,15 +48,16 @@ from tenantfair.compat import (
     signals,
     task_backends,
 )
-from tenantfair.conf import WITHOUT_TENANT, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import WITHOUT_TENANT
 from tenantfair.core import payloads
 from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_arguments_fit, takes_keyword
 from tenantfair.core.values import require_listed_queue, supports_priorities, task_priority
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.db.transactions import has_broken_transaction
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
-from tenantfair.quantities import is_integer, shown
-from tenantfair.spelling import unknown_keys
+from tenantfair.parsing.quantities import is_integer, shown
+from tenantfair.parsing.spelling import unknown_keys
 from tenantfair.task_results import CURRENT, ResultOwner, RunResult, named_owner, results_of
 from tenantfair.tenant_task import CALL_OPTIONS, TenantTask, for_tenant, task_options
 from tenantfair.tenants import (

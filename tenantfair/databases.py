@@ -17,7 +17,8 @@ from django.conf import settings as django_settings
 from django.db import Error, InterfaceError, connections
 from django.utils.module_loading import import_string
 
-from tenantfair.conf import SETTING, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import SETTING
 from tenantfair.db import Database, sqlstates
 from tenantfair.db.dedicated import reading_within
 from tenantfair.db.transactions import has_broken_transaction
@@ -28,7 +29,7 @@ from tenantfair.exceptions import (
     RunNotFound,
     UnknownDatabase,
 )
-from tenantfair.quantities import shown
+from tenantfair.parsing.quantities import shown
 
 T = TypeVar("T")
 

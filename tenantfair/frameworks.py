@@ -21,7 +21,8 @@ from django.db.models import Expression, QuerySet
 
 from tenantfair import conf
 from tenantfair.compat import AnyTask, AnyTaskContext
-from tenantfair.conf import SETTING, Pool, get_settings, installed_frameworks
+from tenantfair.conf import get_settings, installed_frameworks
+from tenantfair.conf.values import SETTING, Pool
 from tenantfair.exceptions import ConfigurationError
 
 __all__ = ["Framework"]

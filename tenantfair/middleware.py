@@ -16,8 +16,9 @@ from django.http import Http404, HttpRequest
 from django.http.response import HttpResponseBase
 from django.utils.module_loading import import_string
 
-from tenantfair import commit_callbacks
-from tenantfair.conf import SETTING, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import SETTING
+from tenantfair.connections import commit_callbacks
 from tenantfair.db.other_connections import on_other_connections
 from tenantfair.db.transactions import has_broken_transaction
 from tenantfair.exceptions import ConfigurationError, InvalidTenant

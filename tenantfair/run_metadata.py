@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from tenantfair import commit_callbacks
+from tenantfair.connections import commit_callbacks
 from tenantfair.core import payloads
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.tenants import TENANTLESS_SCOPE, run_scope

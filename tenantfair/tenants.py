@@ -20,7 +20,7 @@ from functools import cache, partial, wraps
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
-from tenantfair import commit_callbacks
+from tenantfair.connections import commit_callbacks
 from tenantfair.exceptions import InvalidTenant
 
 __all__ = [

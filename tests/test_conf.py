@@ -12,7 +12,8 @@ from django.test import override_settings
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from tenantfair.conf import MAX_CAP, Settings, get_settings, ignored_keys
+from tenantfair.conf import get_settings, ignored_keys
+from tenantfair.conf.values import MAX_CAP, Settings
 from tenantfair.exceptions import ConfigurationError
 
 

@@ -87,7 +87,7 @@ def test_as_any_argument():
     assert bare == []
 
 
-@pytest.mark.parametrize("key", conf._RULES)
+@pytest.mark.parametrize("key", conf.rules.RULES)
 def test_as_any_setting(key, settings):
     for value in (*VALUES, {"failed": ENORMOUS}, {ENORMOUS: 1}):
         settings.TENANTFAIR = {key: value}

@@ -12,7 +12,7 @@ import psycopg
 from example_project.demo.queries import load_sql
 from example_project.devserver.database import scratch_database
 from example_project.devserver.processes import Child, ChildFailed, child, manage, pause
-from tenantfair.conf import MAX_CAP
+from tenantfair.conf.values import MAX_CAP
 
 # How long to wait for a child process beyond the time that its work needs.
 PATIENCE_SECONDS = 120.0

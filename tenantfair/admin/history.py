@@ -26,7 +26,7 @@ from tenantfair.admin.base.links import shown_tenant
 from tenantfair.admin.base.markup import exact_time
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin
 from tenantfair.admin.base.theme import ThemedModelAdmin
-from tenantfair.conf import MAX_CAP
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.core.display import printable
 from tenantfair.core.task_paths import task_paths
 from tenantfair.models import AuditEntry, Partition, Policy

@@ -25,7 +25,8 @@ from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.base.versions import version_field
 from tenantfair.admin.history import order_of_starts
 from tenantfair.admin.tenants.listing import full_scopes
-from tenantfair.conf import MAX_CAP, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, AuditEntry, Partition, Policy
 
 if TYPE_CHECKING:

@@ -33,14 +33,14 @@ from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import STATE_LABELS, code, duration, highlight, link, with_detail
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.base.versions import locked_policy, require_unchanged, version_field, version_of
-from tenantfair.conf import is_queue_name
+from tenantfair.conf.queues import is_queue_name
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Queue, WorkerStatus
 from tenantfair.monitoring import Problem, Wait, breakdown, findings
 from tenantfair.monitoring.breakdown import Breakdown
+from tenantfair.parsing.quantities import MAX_BURST
 from tenantfair.policy import QueueLimit
-from tenantfair.quantities import MAX_BURST
 from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 
 _COUNTED: Final = ("due", "running", "scheduled", "retrying")

@@ -24,7 +24,8 @@ from tenantfair import frameworks, schema
 from tenantfair.backend import Options, TenantFairBackend, schema_problem
 from tenantfair.checks.catalog import CHECKS, Check
 from tenantfair.compat import InvalidTaskBackend
-from tenantfair.conf import Settings, get_settings, tenant_model
+from tenantfair.conf import get_settings, tenant_model
+from tenantfair.conf.values import Settings
 from tenantfair.core.cron import misleading_step
 from tenantfair.core.values import queue_problem
 from tenantfair.databases import load_map

@@ -19,7 +19,7 @@ from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Lease, Pl
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, prepared, sqlstates
 from tenantfair.exceptions import ClaimUnavailable, ConfigurationError
-from tenantfair.quantities import is_integer, shown
+from tenantfair.parsing.quantities import is_integer, shown
 from tenantfair.sql import statement
 
 # The refusals that arrive as an error instead of an error row. Nothing was claimed in either case.

@@ -19,7 +19,8 @@ from types import NoneType
 from typing import Any, Final, NoReturn
 
 from tenantfair import frameworks
-from tenantfair.conf import MOST_PAYLOAD_BYTES, Settings, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import MOST_PAYLOAD_BYTES, Settings
 from tenantfair.exceptions import InvalidPayload
 
 # Longer containers are written piece by piece, which ends early when they are too large.

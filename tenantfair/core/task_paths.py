@@ -7,7 +7,8 @@ from importlib import import_module
 
 from tenantfair import frameworks
 from tenantfair.compat import AnyTask, Task
-from tenantfair.conf import SETTING, get_settings, installed_frameworks
+from tenantfair.conf import get_settings, installed_frameworks
+from tenantfair.conf.values import SETTING
 from tenantfair.core.errors import bounded, safe_error_text
 from tenantfair.exceptions import TenantFairError
 

@@ -13,9 +13,10 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
 from tenantfair.compat import AnyTask, task_backends
-from tenantfair.conf import LEAVE_FIFO, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import LEAVE_FIFO
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.quantities import clock_problem, is_integer, read_seconds, shown
+from tenantfair.parsing.quantities import clock_problem, is_integer, read_seconds, shown
 
 T = TypeVar("T")
 

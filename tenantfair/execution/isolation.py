@@ -15,7 +15,7 @@ from contextlib import suppress
 from django.core.cache import BaseCache, caches
 
 from tenantfair import frameworks
-from tenantfair.own_connections import own_connections
+from tenantfair.connections.own_connections import own_connections
 from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.execution")

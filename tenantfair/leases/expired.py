@@ -11,14 +11,14 @@ from django.db.models import F, QuerySet
 from django.db.models.functions import Now
 
 from tenantfair import databases
-from tenantfair.conf import MAX_CAP
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only, pk_in
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.models.runs import expired_before, lease_has_expired
+from tenantfair.parsing.quantities import is_integer, shown
 from tenantfair.policy import DefaultPolicy, get_default
-from tenantfair.quantities import is_integer, shown
 from tenantfair.runs.states import SLICES
 
 DEFAULT_LIMIT: Final = 100

@@ -13,7 +13,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import Error, InterfaceError, InternalError, OperationalError, ProgrammingError, connections
 
-from tenantfair import audit, databases, placement, schema
+from tenantfair import audit, databases, schema
 from tenantfair.conf import get_settings
 from tenantfair.core.display import printable, quoted
 from tenantfair.db import sqlstates
@@ -31,6 +31,7 @@ from tenantfair.exceptions import (
 )
 from tenantfair.management.output import as_json
 from tenantfair.management.values import integer
+from tenantfair.policy import placement
 from tenantfair.policy.similar import is_known, similar_tenants
 from tenantfair.tenants import validate_tenant
 

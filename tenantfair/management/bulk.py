@@ -35,7 +35,7 @@ from tenantfair.management.base import (
 )
 from tenantfair.management.output import counted
 from tenantfair.management.values import duration, time_or_age
-from tenantfair.quantities import DAY
+from tenantfair.parsing.quantities import DAY
 from tenantfair.runs import TENANTLESS, BulkResult
 from tenantfair.runs.actions.selection import databases_with_runs, scope_key_of, select, state_names
 from tenantfair.runs.states import Transition, Word

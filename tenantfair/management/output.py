@@ -9,7 +9,8 @@ from datetime import datetime, timedelta
 from typing import Any, Final
 from uuid import UUID
 
-from tenantfair.conf import MAX_CAP, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.core.display import is_visible, printable, quoted, scope_label, width
 from tenantfair.policy import DefaultPolicy, Inspection, TenantOptions
 from tenantfair.policy.options import SCHEDULING, UNLIMITED, UNLIMITED_TEXT, Option

@@ -14,7 +14,7 @@ from django.db.models import Count
 from tenantfair.db import Database
 from tenantfair.db.plans import without_sorts
 from tenantfair.models import Run, Survey
-from tenantfair.quantities import DAY, HOUR
+from tenantfair.parsing.quantities import DAY, HOUR
 from tenantfair.runs.states import IS_RETRYING
 
 RUNS_PER_STEP: Final = 20_000

@@ -8,7 +8,8 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Final
 
-from tenantfair.conf import MAX_CAP, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.core.reasons import LIMIT_CAUSES
 from tenantfair.core.values import listed_queues
 from tenantfair.db import Database

@@ -18,7 +18,7 @@ from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption, WorkerNotFound
 from tenantfair.models import WorkerStatus
 from tenantfair.models.monitoring import DEAD_KEPT
-from tenantfair.quantities import shown
+from tenantfair.parsing.quantities import shown
 from tenantfair.sql import statement
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 from django.db import OperationalError, transaction
 from django.db.models import Q, QuerySet
 
-from tenantfair import audit, databases, placement, policy, schema
+from tenantfair import audit, databases, policy, schema
 from tenantfair.conf import get_settings
 from tenantfair.core import values
 from tenantfair.db import Database
@@ -20,6 +20,7 @@ from tenantfair.exceptions import InactiveEngine, InvalidOption, MoveRefused
 from tenantfair.models import PeriodicTask, Run
 from tenantfair.moving import batches, holds, rows, transfer
 from tenantfair.moving.route import Route, listed
+from tenantfair.policy import placement
 from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.runs.states import IS_CLAIMED, IS_FINISHED
 from tenantfair.runs.successors import follow_ups, places

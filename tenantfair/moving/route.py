@@ -10,13 +10,13 @@ from typing import Any, Final
 from django.db.models import F, Q, QuerySet
 
 from tenantfair import audit, databases, policy
-from tenantfair.conf import SETTING
+from tenantfair.conf.values import SETTING
 from tenantfair.db import Database
 from tenantfair.exceptions import MoveRefused, UnknownDatabase
 from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.models.runs import lease_has_expired
+from tenantfair.parsing.quantities import shown
 from tenantfair.policy.tenants import lock_partition
-from tenantfair.quantities import shown
 from tenantfair.runs.states import IS_CLAIMED, IS_UNCLAIMED, NO_CLAIM, UNFINISHED, ids_in_states, in_states
 
 # The entries of `move_state` that say that rows are being handed over.

@@ -8,7 +8,6 @@ from contextlib import suppress
 
 from django.db import Error
 
-from tenantfair import placement
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
 from tenantfair.models import PeriodicTask
@@ -17,6 +16,7 @@ from tenantfair.periodic.fan_out import Progress
 from tenantfair.periodic.from_settings import SettingsTicker
 from tenantfair.periodic.inserting import Outcome, insert_some, without_waiting
 from tenantfair.periodic.rows import read_row
+from tenantfair.policy import placement
 
 
 def fire_entry(name: str) -> Counter[str]:

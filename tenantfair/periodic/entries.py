@@ -21,10 +21,10 @@ from tenantfair.core.cron import normal_form
 from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
 from tenantfair.execution.resolve import UnknownTask, find_task
+from tenantfair.parsing.quantities import read_seconds, shown
+from tenantfair.parsing.spelling import suggestion
 from tenantfair.periodic.schedules import Cron, Every, Schedule
-from tenantfair.quantities import read_seconds, shown
 from tenantfair.runs.new import Columns, NewRun, Preparation, run_defaults
-from tenantfair.spelling import suggestion
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
 
 # A tick that is older than this when a worker finds it was missed.

@@ -19,11 +19,11 @@ from uuid import UUID
 
 from django.db import Error
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.db import Database
 from tenantfair.db.deadlines import Deadline
+from tenantfair.db.jitter import jittered
 from tenantfair.exceptions import RunBusy
-from tenantfair.jitter import jittered
 from tenantfair.models import Run
 from tenantfair.periodic import owners
 from tenantfair.periodic.entries import GRACE, LONGEST_CRON, Entry, InvalidEntry, default_zone
@@ -31,6 +31,7 @@ from tenantfair.periodic.inserting import Outcome, insert_some, is_lock_timeout,
 from tenantfair.periodic.rows import read_row
 from tenantfair.periodic.schedules import INSTANT
 from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker, stored_error
+from tenantfair.policy import placement
 from tenantfair.run_ids import derived_run_id
 from tenantfair.runs.new import Columns
 

@@ -18,9 +18,9 @@ from django.db import Error
 
 from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
+from tenantfair.db.jitter import jittered
 from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import InvalidTenant, UnknownDatabase
-from tenantfair.jitter import jittered
 from tenantfair.periodic import owners
 from tenantfair.periodic.entries import Entry, InvalidEntry, read_named, read_schedule
 from tenantfair.periodic.fan_out import Pass, Progress

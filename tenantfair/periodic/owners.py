@@ -14,9 +14,10 @@ from typing import Any, Final, NamedTuple
 
 from django.db import Error, InterfaceError
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.db import Database
 from tenantfair.periodic.inserting import without_waiting
+from tenantfair.policy import placement
 
 _SHORTEST_PAUSE: Final = 1.0
 _LONGEST_PAUSE: Final = 30.0

@@ -13,13 +13,14 @@ from django.db.models import F
 from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases, schema
-from tenantfair.conf import Settings, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import Settings
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy, WorkerStatus
+from tenantfair.parsing.quantities import rate_columns
 from tenantfair.policy.domain import DefaultPolicy, announce, describe, get_default
 from tenantfair.policy.queues import limits_drift, queues_drift
-from tenantfair.quantities import rate_columns
 
 T = TypeVar("T")
 

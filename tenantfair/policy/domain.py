@@ -16,7 +16,8 @@ from django.db.models.functions import Coalesce, Now
 
 from tenantfair import audit, databases
 from tenantfair.compat import AnyTask, Task
-from tenantfair.conf import LEAVE_FIFO, LeaseRecovery, Share, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import LEAVE_FIFO, LeaseRecovery, Share
 from tenantfair.core.task_paths import stored_paths, task_paths
 from tenantfair.db import Database, wakeups
 from tenantfair.db.transactions import all_kept_usable
@@ -29,9 +30,9 @@ from tenantfair.exceptions import (
     StaleVersion,
 )
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Policy
+from tenantfair.parsing.quantities import is_integer, shown, written_rates
 from tenantfair.policy import aside
 from tenantfair.policy.options import validate_cap
-from tenantfair.quantities import is_integer, shown, written_rates
 from tenantfair.signals import cap_changed
 
 MAX_VERSION: Final = 2**63 - 1

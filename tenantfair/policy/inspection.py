@@ -12,18 +12,19 @@ from typing import Any, Final, Literal
 
 from django.db.models import Q
 
-from tenantfair import databases, placement
-from tenantfair.conf import MAX_CAP, get_settings
+from tenantfair import databases
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.core.reasons import Limit
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
-from tenantfair.policy import queue_overrides
+from tenantfair.parsing.quantities import is_integer, shown, written_rates
+from tenantfair.policy import placement, queue_overrides
 from tenantfair.policy.boot import read_as_synchronized
 from tenantfair.policy.domain import Mode
 from tenantfair.policy.options import CONFIGURED, quota_in_force
-from tenantfair.quantities import is_integer, shown, written_rates
 from tenantfair.tenants import TenantKey, tenant_text, validate_scope
 
 # The `count_limit` of the admin and of `tenantfair_inspect`.

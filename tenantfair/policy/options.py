@@ -16,10 +16,12 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from django.db.models import Q
 from django.utils.translation import gettext_lazy as _
 
-from tenantfair.conf import MAX_CAP, get_settings, is_queue_name, stored_queue_rate
+from tenantfair.conf import get_settings
+from tenantfair.conf.queues import is_queue_name, stored_queue_rate
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.exceptions import InvalidCap, InvalidOption
 from tenantfair.models import Partition
-from tenantfair.quantities import MAX_BURST, is_integer, rate_columns, shown, written_rates
+from tenantfair.parsing.quantities import MAX_BURST, is_integer, rate_columns, shown, written_rates
 
 if TYPE_CHECKING:
     from django.utils.functional import _StrOrPromise

@@ -6,10 +6,11 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final, Literal, TypeVar
 
-from tenantfair.conf import SETTING, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import SETTING
 from tenantfair.exceptions import InvalidOption
+from tenantfair.parsing.quantities import written_rates
 from tenantfair.policy.domain import get_default
-from tenantfair.quantities import written_rates
 
 T = TypeVar("T")
 Name = Literal["queue_caps", "queue_rates"]

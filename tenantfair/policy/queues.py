@@ -11,14 +11,15 @@ from typing import Any, Final
 from django.db import OperationalError
 
 from tenantfair import audit, databases
-from tenantfair.conf import Settings, check_limited_name, is_queue_name, stored_queue_limit
+from tenantfair.conf.queues import check_limited_name, is_queue_name, stored_queue_limit
+from tenantfair.conf.values import Settings
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy
+from tenantfair.parsing.quantities import shown
 from tenantfair.policy.domain import OWN_TURNS, DefaultPolicy, QueueLimit, describe, edit_policy, get_default
 from tenantfair.policy.pause_ends import ACTOR
 from tenantfair.policy.tenants import UNCHANGED, Unchanged, later_end, pause_end
-from tenantfair.quantities import shown
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.tenants import run_scope
 

@@ -9,9 +9,10 @@ from typing import Final
 from django.db.models import F, OuterRef, Q, QuerySet, Subquery
 from django.db.models.lookups import GreaterThan, IsNull
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.core.display import is_visible
 from tenantfair.models import Partition, Run, Schedule
+from tenantfair.policy import placement
 from tenantfair.tenants import validate_scope, validate_tenant
 
 # How many scope keys are read on each side of each spelling. Smaller domains are searched whole.

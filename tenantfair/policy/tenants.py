@@ -12,11 +12,12 @@ from typing import Any, Final
 from django.db.models import BigIntegerField, F, Func, QuerySet, Value
 from django.db.models.functions import Now
 
-from tenantfair import audit, databases, placement
+from tenantfair import audit, databases
 from tenantfair.core import values
 from tenantfair.db import Database, wakeups
 from tenantfair.exceptions import InvalidOption, InvalidRun, StaleVersion, TenantMoved
 from tenantfair.models import Partition
+from tenantfair.policy import placement
 from tenantfair.policy.domain import announce, initialize, require_scheduler, validate_version
 from tenantfair.policy.new_tenants import create_apart
 from tenantfair.policy.options import CONFIGURABLE, TenantOptions, options_of, validate_cap

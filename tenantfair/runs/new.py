@@ -14,7 +14,8 @@ from uuid import UUID
 
 from tenantfair import databases, frameworks, run_metadata
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, Task, task_backends
-from tenantfair.conf import WITHOUT_TENANT, Settings, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import WITHOUT_TENANT, Settings
 from tenantfair.core import payloads, simulated_time, values
 from tenantfair.core.task_options import (
     MAX_RETRY_LIMIT,

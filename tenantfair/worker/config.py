@@ -16,7 +16,8 @@ from typing import Final, Literal, NamedTuple
 
 from tenantfair import databases, frameworks
 from tenantfair.claim.claiming import validate_queues, validate_reserve
-from tenantfair.conf import Pool, Settings, Share, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import Pool, Settings, Share
 from tenantfair.core import values
 from tenantfair.core.task_options import Seconds
 from tenantfair.telemetry.logs import EventLog, naming_database

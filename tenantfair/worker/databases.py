@@ -12,10 +12,10 @@ from typing import Final
 from django.db import Error, InterfaceError, OperationalError
 
 from tenantfair import policy, schema
-from tenantfair.conf import Share
+from tenantfair.conf.values import Share
 from tenantfair.db import Database, sqlstates
+from tenantfair.db.jitter import jittered
 from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
-from tenantfair.jitter import jittered
 from tenantfair.models import Policy
 from tenantfair.policy.aside import Lane
 from tenantfair.policy.boot import settings_digest

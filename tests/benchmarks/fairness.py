@@ -6,7 +6,7 @@ from functools import partial
 from statistics import median, quantiles
 from typing import NamedTuple
 
-from tenantfair.conf import Settings
+from tenantfair.conf.values import Settings
 from tests.benchmarks import chart
 from tests.benchmarks.harness import ROOT
 from tests.benchmarks.report import Row, ratio

@@ -7,7 +7,7 @@ from functools import partial
 from statistics import median
 from typing import NamedTuple
 
-from tenantfair.conf import MAX_CAP
+from tenantfair.conf.values import MAX_CAP
 from tests.benchmarks import ageing, computing, fairness, memory, wide, workers
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio

@@ -7,7 +7,7 @@ from psycopg import errors
 from psycopg.types.json import Jsonb
 
 from tenantfair.claim import claim_due
-from tenantfair.conf import stored_queue_limit
+from tenantfair.conf.queues import stored_queue_limit
 from tests.claim.plans import QUEUED, fill
 from tests.support.claims import MAX_ATTEMPTS, NOW, at
 from tests.support.db.rows import in_background, result

@@ -8,12 +8,13 @@ from django.contrib.auth.models import AnonymousUser, Group, User
 from django.db import DataError, OperationalError, connection, transaction
 from django.db.models.functions import Now
 
-from tenantfair import databases, placement, policy, runs, task
+from tenantfair import databases, policy, runs, task
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import signals
 from tenantfair.execution.poisoned import report_poisoned
 from tenantfair.middleware import TenantMiddleware
 from tenantfair.models import Run
+from tenantfair.policy import placement
 from tenantfair.signals import cap_changed, runs_cancelled
 from tenantfair.tenants import current_tenant
 from tenantfair.testing import drain

@@ -7,12 +7,13 @@ from typing import Any
 from django.test import override_settings
 
 from tenantfair import conf, exceptions
+from tenantfair.conf.values import Settings
 from tests.support.docs_pages import DOCS, code, section, table
 
 REFERENCE = DOCS / "reference"
 SETTINGS = {
     field.name.upper(): field
-    for field in fields(conf.Settings)
+    for field in fields(Settings)
     if field.name not in ("frameworks", "automatic", "unset")
 }
 
@@ -23,7 +24,7 @@ def settings_rows() -> list[list[str]]:
     return [row for subject in subjects for row in table(REFERENCE / "settings.md", subject)]
 
 
-def as_written(settings: conf.Settings) -> dict[str, str]:
+def as_written(settings: Settings) -> dict[str, str]:
     values = {key: getattr(settings, key.lower()) for key in SETTINGS}
     values |= dict.fromkeys(settings.automatic, "auto")
     values |= {name.upper(): None for name in conf.installed_frameworks()}

@@ -17,7 +17,7 @@ import pytest
 from django.db import connection
 
 from example_project.demo.engines import CAP, QUICK_START, THREADS
-from tenantfair.conf import Settings
+from tenantfair.conf.values import Settings
 
 pytestmark = pytest.mark.slow
 

@@ -64,7 +64,7 @@ SLICE = (
     "install/test_data_migrations.py",
     "install/projects/test_customer_admins.py",
     "test_middleware.py",
-    "test_process_table.py",
+    "processes",
     "worker/system",
     "execution/leftovers",
     "execution/test_control.py",

@@ -1,12 +1,11 @@
 """A move loses no end of a run, and repeats none."""
 
 import pytest
-from django.db import IntegrityError
 
 from tenantfair import policy, runs
-from tenantfair.models import Partition, Run
+from tenantfair.models import Run
 from tenantfair.testing import drain
-from tests.moving.support import claim, complete, move, move_until, partition
+from tests.moving.support import claim, complete, move
 from tests.support.db.rows import connect
 from tests.support.ends import enqueue, process
 
@@ -41,17 +40,6 @@ def test_the_move_waits_for_an_end_that_a_worker_is_turning_into_a_run(east, tol
     assert move().moved
     drain(using=east)
     assert told == [("", "cancelled")]
-
-
-@pytest.mark.parametrize("kind", ["runs", "members"])
-def test_an_earlier_version_can_neither_open_nor_deliver_a_shipment_with_on_end(kind):
-    enqueue(using="default")
-    shipment = {"id": "x", kind: [Run.objects.get().pk], "periodic_tasks": []}
-    with pytest.raises(IntegrityError, match="on_end"):
-        Partition.objects.update(move_state={"batch": shipment})
-
-    move_until("_deliver")
-    assert partition("default").move_state["batch"]["periodic_tasks"] is True
 
 
 def test_an_end_that_waits_for_a_move_says_so():

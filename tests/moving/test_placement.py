@@ -3,9 +3,10 @@
 import pytest
 from django.db import OperationalError, ProgrammingError, connection, connections, transaction
 
-from tenantfair import placement, policy
+from tenantfair import policy
 from tenantfair.db import Database
 from tenantfair.models import Partition
+from tenantfair.policy import placement
 from tests.moving.support import BOTH, Killed, claim, enqueue, killed_at, move
 from tests.support.db.many_databases import PLACED, down
 

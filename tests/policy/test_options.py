@@ -20,8 +20,12 @@ def test_the_public_records_and_configure_have_every_option():
         "paused_until",
     }
     assert names <= {field.name for field in fields(policy.Inspection)}
-    arguments = set(inspect.signature(policy.configure).parameters)
-    assert arguments - {"tenant_id", "expected_version", "using"} == {option.name for option in CONFIGURABLE}
+    arguments = set(inspect.signature(policy.configure).parameters) - {
+        "tenant_id",
+        "expected_version",
+        "using",
+    }
+    assert arguments == {"cap"} | {option.name for option in CONFIGURABLE}
 
 
 def test_a_new_partition_has_the_defaults_of_the_table():
@@ -33,9 +37,10 @@ def test_a_new_partition_has_the_defaults_of_the_table():
 
 @pytest.mark.parametrize("option", CONFIGURABLE, ids=lambda option: option.name)
 def test_each_option_is_stored_listed_and_reset(initialised, settings, option):
-    settings.TENANTFAIR = {"QUEUE_CAPS": {"mail": 1}}
+    settings.TENANTFAIR = {"QUEUE_CAPS": {"mail": 1}, "QUEUE_RATES": {"mail": "1/m"}}
     values = {"integer": option.maximum, "quota": 5, "rate": "5/m", "tenant": "org", "queues": {"mail": 2}}
-    value, reset = values[option.kind], {} if option.kind == "queues" else option.default
+    values["queue_rates"] = {"mail": {"rate": "5/m"}}
+    value, reset = values[option.kind], {} if option.kind.startswith("queue") else option.default
     acme = Partition.objects.filter(CONFIGURED, scope_key="acme")
 
     assert getattr(policy.configure("acme", **{option.name: value}), option.name) == value

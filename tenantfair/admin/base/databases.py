@@ -29,13 +29,14 @@ from django.utils.cache import add_never_cache_headers
 from django.utils.encoding import escape_uri_path
 from django.utils.translation import gettext as _
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.admin.base.forms import TenantField
 from tenantfair.admin.base.names import with_names
 from tenantfair.admin.base.terms import refuse_long_terms
 from tenantfair.conf import get_settings
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import UnknownDatabase
+from tenantfair.policy import placement
 
 T = TypeVar("T")
 M = TypeVar("M", bound=Model)

@@ -15,7 +15,7 @@ from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import Tile, duration, link
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.dashboard import banner, charts
-from tenantfair.admin.dashboard.banner import Alert
+from tenantfair.admin.dashboard.banner.alert import Alert
 from tenantfair.admin.runs.listing import count_failures
 from tenantfair.conf import get_settings
 from tenantfair.models import Lease, Partition, Policy, Run, WorkerStatus

@@ -16,12 +16,12 @@ from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import RateField, WholeNumberField
 from tenantfair.admin.tenants.listing import inspection_of
-from tenantfair.conf import MAX_CAP
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.core.display import printable
 from tenantfair.models import Partition
+from tenantfair.parsing.quantities import MAX_BURST
 from tenantfair.policy import queue_overrides
 from tenantfair.policy.options import options_of
-from tenantfair.quantities import MAX_BURST
 
 # The parts that a tenant can override in a queue, each with its option.
 _PARTS: Final[dict[str, queue_overrides.Name]] = {

@@ -23,7 +23,7 @@ from django.db import transaction
 from kombu import serialization
 
 from tenantfair import databases, runs
-from tenantfair.conf import MOST_PAYLOAD_BYTES
+from tenantfair.conf.values import MOST_PAYLOAD_BYTES
 from tenantfair.contrib.celery import canvas, current, publishing, results
 from tenantfair.contrib.celery.exceptions import ResultLost
 from tenantfair.contrib.celery.messages import JOIN, OWN_TASKS, Message

@@ -10,11 +10,12 @@ from celery import Celery, Task
 from celery.utils.time import rate
 from django.conf import settings
 
-from tenantfair.conf import SETTING, get_settings
+from tenantfair.conf import get_settings
+from tenantfair.conf.values import SETTING
 from tenantfair.contrib.celery.queues import known_queue, known_route
 from tenantfair.execution import UnknownTask
 from tenantfair.execution.resolve import require_allowed_module
-from tenantfair.quantities import parse_rate
+from tenantfair.parsing.quantities import parse_rate
 
 
 def too_fast(app: Celery, tasks: Iterable[Task], queues: Sequence[str] | None = None) -> list[Task]:

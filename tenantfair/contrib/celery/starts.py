@@ -19,13 +19,13 @@ from django.db import InterfaceError, OperationalError, connections
 
 from tenantfair import runs
 from tenantfair.claim.records import Lease
+from tenantfair.connections.own_connections import own_connections
 from tenantfair.db import Database
 from tenantfair.db.other_connections import on_other_connections
 from tenantfair.exceptions import StaleClaim
 from tenantfair.execution import RunContext
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.sessions import task as sessions
-from tenantfair.own_connections import own_connections
 from tenantfair.sql import statement
 
 logger = logging.getLogger("tenantfair.execution")

@@ -15,18 +15,18 @@ from kombu import serialization
 from kombu.transport import virtual
 
 from tenantfair import databases, schema
+from tenantfair.connections.own_connections import own_connections
 from tenantfair.contrib.celery import beat, control, current, inspection, options
 from tenantfair.contrib.celery.exceptions import BrokerBacklogFull, BrokerUnavailable, NotSupported
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import publish
 from tenantfair.db import sqlstates
+from tenantfair.db.jitter import jittered
 from tenantfair.db.other_connections import on_other_connections, pooled_aliases
 from tenantfair.exceptions import BacklogFull
 from tenantfair.execution.isolation import has_running_loop
 from tenantfair.execution.leftovers.schemas import for_job
 from tenantfair.execution.sessions.transactions import close_broken
-from tenantfair.jitter import jittered
-from tenantfair.own_connections import own_connections
 
 T = TypeVar("T")
 

@@ -20,12 +20,12 @@ from typing import Any, Final
 
 import psutil
 
-from tenantfair import process_table
 from tenantfair.core import errors
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
-from tenantfair.process_table import Table
+from tenantfair.processes import process_table
+from tenantfair.processes.process_table import Table
 
 Handle = subprocess.Popen[Any] | BaseProcess
 _WAITS: Final = ("Popen.wait", "Popen.communicate")

@@ -10,11 +10,11 @@ import psycopg
 from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from tenantfair.connections.own_connections import own_connections
 from tenantfair.db import Database
 from tenantfair.db.queries import cancel_queries, is_busy
 from tenantfair.db.transactions import in_transaction
 from tenantfair.exceptions import TransactionLeftOpen
-from tenantfair.own_connections import own_connections
 from tenantfair.telemetry.logs import EventLog
 
 log = EventLog(logging.getLogger("tenantfair.worker"))

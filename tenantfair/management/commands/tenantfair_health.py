@@ -21,7 +21,7 @@ from tenantfair.management.output import as_table, json_value
 from tenantfair.management.values import duration
 from tenantfair.monitoring import Count, Problem, Thresholds, Totals, Wait, findings
 from tenantfair.monitoring.findings.records import DURATIONS, KINDS, RECENT_MINUTES, THRESHOLD_OF
-from tenantfair.quantities import DAY, HOUR
+from tenantfair.parsing.quantities import DAY, HOUR
 
 _seconds: Final = duration(0, 365 * DAY)
 

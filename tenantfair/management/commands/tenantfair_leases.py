@@ -10,8 +10,8 @@ from typing import Any, Final
 from django.core.management.base import CommandError, CommandParser
 from django.db.models import QuerySet
 
-from tenantfair import leases, placement, policy
-from tenantfair.conf import MAX_CAP
+from tenantfair import leases, policy
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.core.display import scope_label
 from tenantfair.core.values import run_id
 from tenantfair.leases.expired import DEFAULT_LIMIT
@@ -30,6 +30,7 @@ from tenantfair.management.base import (
 from tenantfair.management.output import as_table, json_fields
 from tenantfair.management.values import integer
 from tenantfair.models import Run
+from tenantfair.policy import placement
 
 _REMEDIES: Final = {
     "actor_required": "name the person who decides with --actor",

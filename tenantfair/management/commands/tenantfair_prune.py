@@ -19,7 +19,7 @@ from tenantfair.management.base import (
     parse_option,
 )
 from tenantfair.management.values import age, integer
-from tenantfair.quantities import spell_duration
+from tenantfair.parsing.quantities import spell_duration
 from tenantfair.runs.upkeep.pruning import cutoff
 
 positive: Final = integer(1)

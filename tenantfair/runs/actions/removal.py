@@ -17,12 +17,13 @@ from django.db import IntegrityError, OperationalError
 from django.db.models import Exists, F, OuterRef, Q, QuerySet
 from django.db.models.functions import Coalesce, Now
 
-from tenantfair import audit, databases, placement, policy
+from tenantfair import audit, databases, policy
 from tenantfair.core import values
 from tenantfair.db import Database, deleting, plans
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized, TenantMoved, WaitRefused
 from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Run
 from tenantfair.models.runs import expired_before
+from tenantfair.policy import placement
 from tenantfair.policy.options import CAP, CONFIGURABLE
 from tenantfair.policy.tenants import leave_group
 from tenantfair.runs.actions import bulk, selection

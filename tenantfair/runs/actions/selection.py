@@ -13,14 +13,15 @@ from typing import Any, get_args
 from django.db import Error
 from django.db.models import Count, Q, QuerySet
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.compat import Task
 from tenantfair.core import values
 from tenantfair.core.values import stored_key
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Run
-from tenantfair.quantities import shown
+from tenantfair.parsing.quantities import shown
+from tenantfair.policy import placement
 from tenantfair.runs.states import (
     CANCEL,
     GROUPS,

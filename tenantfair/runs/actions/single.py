@@ -17,7 +17,7 @@ from django.db.models import Case, DateTimeField, F, JSONField, Q, QuerySet, Val
 from django.db.models.functions import Cast, Now
 
 from tenantfair import databases, frameworks
-from tenantfair.commit_callbacks import Unbound
+from tenantfair.connections.commit_callbacks import Unbound
 from tenantfair.core import payloads, values
 from tenantfair.db import Database, sqlstates, wakeups
 from tenantfair.exceptions import (

@@ -24,7 +24,7 @@ from tenantfair.core.errors import safe_error_text
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Progress
-from tenantfair.quantities import shown
+from tenantfair.parsing.quantities import shown
 from tenantfair.runs.outcomes import Outcome
 
 P = ParamSpec("P")

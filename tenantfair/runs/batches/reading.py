@@ -11,13 +11,14 @@ from uuid import UUID
 
 from django.db.models import Q, QuerySet
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.core import values
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import BatchNotFound, BatchPruned, InvalidRun
 from tenantfair.models import Batch, Run
 from tenantfair.models.batches import BATCH_STATE
-from tenantfair.quantities import shown
+from tenantfair.parsing.quantities import shown
+from tenantfair.policy import placement
 from tenantfair.runs.outcomes import UNSET
 from tenantfair.runs.reading import RunView, pages, views
 from tenantfair.runs.reading.owners import Owner, owned_by

@@ -13,12 +13,13 @@ from uuid import UUID
 from django.db import IntegrityError
 from django.db.models.functions import Now
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import BacklogFull, DatabasesUnavailable, InvalidPayload, InvalidRun, RunExists
 from tenantfair.models import Batch
+from tenantfair.policy import placement
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.batches.members import Members, as_member, backend_database, stored
 from tenantfair.runs.batches.reading import valid_id

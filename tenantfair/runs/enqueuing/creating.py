@@ -16,13 +16,14 @@ from uuid import UUID
 
 from django.db import Error, IntegrityError, transaction
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.compat import Task
 from tenantfair.core.task_options import Seconds, UniqueKey
 from tenantfair.db import Database, wakeups
 from tenantfair.db.transactions import Transactions
 from tenantfair.exceptions import InvalidRun, PartlyEnqueued, RunExists
 from tenantfair.models import Run
+from tenantfair.policy import placement
 from tenantfair.runs.attempts import progress
 from tenantfair.runs.batches import marking, reading
 from tenantfair.runs.batches.members import Members, backend_database

@@ -13,9 +13,10 @@ from uuid import UUID
 
 from django.db import transaction
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.db import Database
 from tenantfair.exceptions import DatabasesUnavailable, RunExists
+from tenantfair.policy import placement
 from tenantfair.runs.enqueuing import unique_keys
 from tenantfair.runs.new import Columns, Enqueued
 from tenantfair.telemetry.logs import EventLog

@@ -16,14 +16,14 @@ from uuid import UUID
 from django.db.models import Case, F, Q, When
 from django.db.models.functions import Now
 
-from tenantfair import databases, placement
+from tenantfair import databases
 from tenantfair.core import values
 from tenantfair.core.reasons import NOT_DUE, Reason
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import BatchNotFound, InvalidTenant, RunNotFound
 from tenantfair.models import Batch, Partition, Run, WorkerStatus
 from tenantfair.models.runs import HAS_FAILED
-from tenantfair.policy import get_default
+from tenantfair.policy import get_default, placement
 from tenantfair.policy.boot import read_as_synchronized
 from tenantfair.runs.attempts import isolating
 from tenantfair.runs.batches import reading as batches

@@ -15,12 +15,12 @@ from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
+from tenantfair.connections.own_connections import connections_now
 from tenantfair.core.display import printable
 from tenantfair.core.reasons import WaitsFor
 from tenantfair.core.values import moment
 from tenantfair.db import Database, sqlstates
 from tenantfair.models import Run
-from tenantfair.own_connections import connections_now
 from tenantfair.runs.explanation.capacity import Capacity
 from tenantfair.runs.states import IS_CLAIMED
 

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from django.db import transaction
 
-from tenantfair.commit_callbacks import Unbound
+from tenantfair.connections.commit_callbacks import Unbound
 from tenantfair.models import Run
 from tenantfair.runs.notifying import hooks
 from tenantfair.signals import runs_cancelled

@@ -19,13 +19,13 @@ from django.db import Error
 from tenantfair import databases, metrics
 from tenantfair.claim import parking
 from tenantfair.conf import get_settings
+from tenantfair.connections.own_connections import close_own_connections, own_connections
 from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
-from tenantfair.jitter import jittered
+from tenantfair.db.jitter import jittered
 from tenantfair.monitoring import survey, workers
 from tenantfair.moving import forwarding
 from tenantfair.moving.route import Route
-from tenantfair.own_connections import close_own_connections, own_connections
 from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
 from tenantfair.periodic.ticker import with_aware_times

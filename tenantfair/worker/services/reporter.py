@@ -21,8 +21,8 @@ from tenantfair import __version__
 from tenantfair.core.errors import bounded
 from tenantfair.db import sqlstates
 from tenantfair.db.deadlines import Deadline
+from tenantfair.db.jitter import jittered
 from tenantfair.exceptions import InactiveEngine, SchemaMismatch
-from tenantfair.jitter import jittered
 from tenantfair.models.monitoring import REPORT_INTERVAL
 from tenantfair.monitoring import activity, workers
 from tenantfair.monitoring.findings import connections

@@ -14,7 +14,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from tenantfair import frameworks
 from tenantfair.backend import USE_SCHEMAS, schema_problem
-from tenantfair.conf import LEAVE_FIFO
+from tenantfair.conf.values import LEAVE_FIFO
 from tenantfair.core.values import queue_problem
 from tenantfair.db import Database, internals
 from tenantfair.db.other_connections import pooled_aliases

@@ -12,8 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Final, Literal
 
-from tenantfair import process_table
-from tenantfair.process_kinds import Kind
+from tenantfair.processes import process_table
+from tenantfair.processes.process_kinds import Kind
 from tenantfair.worker.system.lease_table import ALIVE_AT, FROZEN_SECONDS, LOST_AT, LeaseTable
 from tenantfair.worker.system.spawning import Program
 

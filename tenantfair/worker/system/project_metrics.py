@@ -16,10 +16,10 @@ from prometheus_client.core import Metric
 from prometheus_client.multiprocess import MultiProcessCollector
 from prometheus_client.registry import Collector
 
+from tenantfair.connections.own_connections import close_own_connections
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.prometheus import DomainCollector, gauges_left_out
-from tenantfair.own_connections import close_own_connections
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.system.metrics_server import (
     EVERYTHING,

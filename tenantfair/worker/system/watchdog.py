@@ -17,8 +17,8 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from tenantfair import process_table
 from tenantfair.claim.records import Lease
+from tenantfair.processes import process_table
 from tenantfair.sql import load
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.system import watchdog_process

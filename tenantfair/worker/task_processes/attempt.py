@@ -13,10 +13,11 @@ from typing import Final
 
 import psycopg
 
-from tenantfair import metrics, process_table
+from tenantfair import metrics
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.metrics import store
+from tenantfair.processes import process_table
 from tenantfair.runs import Crashed, Outcome, Released
 from tenantfair.runs.attempts.progress import Report
 from tenantfair.runs.notifying.log_facts import run_facts

@@ -30,7 +30,7 @@ from django.db import connections
 from tenantfair import frameworks
 from tenantfair.execution.interrupting import in_thread
 from tenantfair.execution.sessions import pools
-from tenantfair.process_table import wants_cpu
+from tenantfair.processes.process_table import wants_cpu
 from tenantfair.telemetry.failures import flush_reports
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker.system.spawning import Program, inherit

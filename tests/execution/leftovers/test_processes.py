@@ -17,8 +17,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from tenantfair import process_table
 from tenantfair.execution.leftovers import processes
+from tenantfair.processes import process_table
 from tenantfair.runs import Retry
 from tests.execution.leftovers.rig import wait
 from tests.execution.steps import async_step, step

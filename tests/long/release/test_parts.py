@@ -54,7 +54,7 @@ def test_the_check_resumes_and_reports_each_parts_minutes(clone, edit, capfd):
     (clone / ".cache/fixed").touch()
     assert check() == (0, ["proof"], dict.fromkeys(NAMES, "passed earlier,") | {"proof": "passed"})
     assert check("--part=soak")[:2] == (0, ["soak"])
-    edit("tenantfair/conf.py")
+    edit("tenantfair/conf/rules.py")
     assert check()[:2] == (0, list(NAMES))
 
 

@@ -4,7 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from tenantfair import claim, jitter
+from tenantfair import claim
+from tenantfair.db import jitter
 from tenantfair.models import Policy
 from tenantfair.worker import polling, waiting
 from tenantfair.worker.services import dispatcher

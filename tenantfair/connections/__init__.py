@@ -1,0 +1,1 @@
+"""Works with Django's connection objects of this thread."""

@@ -1,0 +1,1 @@
+"""Reads the numbers, durations, rates and keys that people write."""

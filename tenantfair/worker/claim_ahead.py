@@ -1,4 +1,4 @@
-"""Claims ahead of the free threads while runs are shorter than a claim (decision 0012).
+"""Claims ahead of the free threads while runs are about as short as a claim (decision 0012).
 
 Most of the cost of a claim is fixed. So a worker whose runs are that short asks for more than it has threads,
 and the surplus waits here in the order of its grants. A lease that has waited too long is given back.
@@ -23,6 +23,8 @@ from tenantfair.worker.pool import ThreadShare
 _PATIENCE_SECONDS: Final = 0.2
 # A run of this length is not short, however slow the claims are.
 _LONGEST_SHORT_RUN: Final = 0.02
+# By how much a short run may outlast a claim. It shares the GIL with the claims and outcomes of the others.
+_MARGIN_SECONDS: Final = 0.004
 # After this many short runs, each further one earns a lease. A slower run costs several.
 _PROOF: Final = 32
 _PENALTY: Final = 4
@@ -79,7 +81,7 @@ class ClaimAhead:
             is_behind = self._longest_wait() > _PATIENCE_SECONDS / 2
             if self._owes_turns or seconds > _PATIENCE_SECONDS or self._has_stalled():
                 self._credit = 0
-            elif is_behind or seconds >= self._claim_seconds:
+            elif is_behind or seconds >= min(self._claim_seconds + _MARGIN_SECONDS, _LONGEST_SHORT_RUN):
                 self._credit = max(self._credit - _PENALTY, 0)
             elif not self._threads.can_lend:
                 return  # it ran on the reserve, which says nothing about the threads that leases wait for

@@ -60,6 +60,13 @@ class TestRule:
             note(ahead, seconds)
             assert ahead.demand == 0
 
+    def test_runs_of_a_few_milliseconds_are_short_however_quick_the_claims_are(self, clock):
+        ahead = rule(clock, claim=0.001)
+
+        note(ahead, *[0.003] * 1000)
+
+        assert ahead.demand == 84
+
     def test_short_runs_on_the_reserve_do_not_count(self, clock):
         threads = ThreadShare(ThreadPool(4, None), Wakeup())
         threads.kept = 1

@@ -89,7 +89,8 @@ def target_of(connection: Any) -> str:
 def libpq_variables() -> dict[Any, object]:
     """Return the environment variables with which a task can give new sessions another database or role."""
     # Each task that queries scans them twice, and most of that time would go into decoding the names.
-    environ, prefix = (os.environb, b"PG") if os.supports_bytes_environ else (os.environ, "PG")
+    environ: Mapping[Any, object] = os.environb if os.supports_bytes_environ else os.environ
+    prefix = b"PG" if os.supports_bytes_environ else "PG"
     return {name: environ.get(name) for name in environ if name[:2] == prefix}
 
 

@@ -1,7 +1,6 @@
-"""Runs each lease's task in a thread. It keeps the threads; `ThreadPool` decides how many tasks may start.
+"""Runs each lease's task in a thread, and keeps the threads.
 
-Only one waiting thread is woken at a time. It takes a lease, wakes the next thread if more leases wait, and
-runs the task. So no lease waits for a long task, and short tasks run one after the other on few threads.
+`ThreadPool` decides how many tasks may start, and `JobQueue` how many threads are woken for them.
 
 Python cannot clear what libraries keep in thread-locals. So a thread whose tasks have used any does not run a
 lease of another tenant: it hands the lease and its cache backends to a new thread and ends.
@@ -16,12 +15,10 @@ from __future__ import annotations
 
 import logging
 import os
-import queue
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
@@ -38,6 +35,7 @@ from tenantfair.runs import Failed, Outcome, Retry
 from tenantfair.runs.notifying.log_facts import about, run_facts
 from tenantfair.telemetry.failures import report_failure
 from tenantfair.worker.config import WorkerConfig, logger, worker_log
+from tenantfair.worker.job_queue import JobQueue
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.coroutines import Coroutines
@@ -87,11 +85,7 @@ class Executor:
         self._turns = Turns(most, keeps_room=config.settings.has_tenants) if most else None
         self._coroutines = Coroutines(config, self.isolator, self._to_thread, self._idle)
         self._lock = threading.Lock()
-        self._unstarted: deque[_Job] = deque()
-        # What a waiting thread receives: True to look for a job, False to end.
-        self._calls: queue.SimpleQueue[bool] = queue.SimpleQueue()
-        # Whether a thread has been woken and has not yet looked for a job.
-        self._is_called = False
+        self._unstarted: JobQueue[_Job] = JobQueue()
         # The current thread of each slot.
         self._threads: list[threading.Thread] = []
         # Jobs that wait or run. An abandoned task is still one of them, although the pool has replaced it.
@@ -117,8 +111,7 @@ class Executor:
             if self._jobs == len(self._threads):
                 self._threads.append(self._start(len(self._threads)))
             self._jobs += 1
-            self._unstarted.append(_Job(held, completer))
-        self._call()
+        self._unstarted.add(_Job(held, completer), held.lease.task_path)
 
     def discard_sessions(self) -> None:
         """Let no later task have the present database sessions: they predate an outage."""
@@ -128,11 +121,7 @@ class Executor:
 
     def give_back_unstarted(self) -> None:
         """Give back the leases that no thread has taken yet."""
-        jobs = []
-        with suppress(IndexError):
-            while True:
-                jobs.append(self._unstarted.popleft())
-        for held, completer in jobs:
+        for held, completer in self._unstarted.take_all():
             completer.give_back(held)
         self._coroutines.give_back_unstarted()
 
@@ -148,7 +137,7 @@ class Executor:
         with self._lock:
             numbers = range(len(self._threads))
         for _ in numbers:
-            self._calls.put(False)
+            self._unstarted.end_thread()
         for number in numbers:
             # A thread may be replaced while it is waited for.
             while (thread := self._threads[number]).is_alive() or thread is not self._threads[number]:
@@ -181,14 +170,14 @@ class Executor:
     def _work(self, number: int, slot: _Slot | None, first: _Job | None) -> None:
         watch = ThreadLocalWatch()
         slot = slot or _Slot(number)
-        job = first or self._next()
+        job = first or self._unstarted.take(number)
         while job is not None:
             if has_running_loop() and job.held.lease.task_path not in self._leave_loops:
                 is_fit = self._run_beside(job, slot)
             else:
                 # Without a thread-local, no later task could find what the loop belongs to.
                 is_fit = self._run_here(job, slot) and not (has_running_loop() and watch.is_clean())
-            previous, job = job, self._next()
+            previous, job = job, self._unstarted.take(number)
             if job is not None and not (is_fit and (job.has_tenant_of(previous) or watch.is_clean())):
                 self._hand_over(slot, job)
                 return
@@ -231,29 +220,9 @@ class Executor:
             self.log.error("launch_failed", message, lease.run_id, **run_facts(lease))
             job.completer.give_back(job.held)
 
-    def _call(self) -> None:
-        """Wake a waiting thread, unless one has been woken already. Call it after adding a job."""
-        if not self._is_called:
-            self._is_called = True
-            self._calls.put(True)
-
-    def _next(self) -> _Job | None:
-        """Wait for a job and take it; return None once the executor stops."""
-        while True:
-            try:
-                job = self._unstarted.popleft()
-            except IndexError:
-                if not self._calls.get():
-                    return None
-                self._is_called = False
-            else:
-                if self._unstarted:
-                    self._call()
-                return job
-
     def _run(self, job: _Job, slot: _Slot) -> Outcome | None:
         """Give the lease its outcome, and return it; None if the worker's own code has failed here."""
-        held, started = job.held, time.monotonic()
+        held, started, cpu_before = job.held, time.monotonic(), time.thread_time()
         outcome: Outcome = Retry(held.lease, _LOST)
         try:
             with closing(TaskSessions(self._idle, held.lease, held.monitor.control, self._turns)) as sessions:
@@ -275,7 +244,9 @@ class Executor:
         finally:
             with self._lock:
                 self._jobs -= 1
-            job.completer.conclude(held, outcome, time.monotonic() - started)
+            cpu_seconds, seconds = time.thread_time() - cpu_before, time.monotonic() - started
+            self._unstarted.note_run(held.lease.task_path, cpu_seconds, seconds)
+            job.completer.conclude(held, outcome, seconds)
             allocator.note_task_end()
         return outcome
 

@@ -26,7 +26,10 @@ def default_policy() -> None:
     policy_in_force()
 
 
-def test_tasks_that_wait_for_each_other_all_run_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("were_short", [False, True])
+def test_tasks_that_wait_for_each_other_all_run_at_once(
+    monkeypatch: pytest.MonkeyPatch, were_short: bool
+) -> None:
     """One idle thread at a time is woken, yet each lease has a thread of its own."""
     meeting = threading.Barrier(8, timeout=LONGEST_WAIT_SECONDS)
 
@@ -38,8 +41,11 @@ def test_tasks_that_wait_for_each_other_all_run_at_once(monkeypatch: pytest.Monk
     rig = ExecutorRig()
 
     for _ in range(3):
-        for _ in range(8):
-            rig.launch(claimed_lease())
+        leases = [claimed_lease() for _ in range(8)]
+        for _ in range(100 * were_short):
+            rig.executor._unstarted.note_run(leases[0].task_path, 0.001, 0.001)
+        for lease in leases:
+            rig.launch(lease)
         for _ in range(8):
             assert isinstance(rig.next_outcome(), Completed)
 
@@ -75,7 +81,7 @@ def test_a_lease_is_taken_up_though_all_but_one_thread_is_busy(monkeypatch: pyte
 
 def test_what_no_thread_has_taken_up_can_be_taken_back(monkeypatch: pytest.MonkeyPatch) -> None:
     rig = ExecutorRig()
-    monkeypatch.setattr(rig.executor, "_next", lambda: None)
+    monkeypatch.setattr(rig.executor._unstarted, "take", lambda _: None)
     leases = [claimed_lease() for _ in range(3)]
     for lease in leases:
         rig.launch(lease)

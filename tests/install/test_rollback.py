@@ -1,5 +1,7 @@
 """The last release starts and works on today's schema, so that the code alone can be rolled back."""
 
+import secrets
+
 import pytest
 from django.db.models.functions import Now
 
@@ -105,6 +107,17 @@ def test_its_workers_keep_the_order_of_a_serial_key(old, alias):
         ("completed", n) for n in range(5)
     ]
     old("succeed", "tenantfair_doctor")
+
+
+def test_its_workers_finish_runs_with_metadata_and_leave_it(old, alias):
+    rows, given = Run.objects.using(alias), [{"language": "fr"}, {"x": secrets.token_urlsafe(3000)}]
+    for each in given:
+        rows.create(tenant_id="a", task_path=f"{LAST_SITE}.echo", args=[1], wake_at=Now(), metadata=each)
+
+    old("succeed", "tenantfair_worker --batch")
+
+    found = rows.filter(tenant_id="a").order_by("pk").values_list("status", "metadata")
+    assert list(found) == [("completed", each) for each in given]
 
 
 def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, new):

@@ -114,6 +114,11 @@ def test_both_changes_hold_or_the_second_operator_is_told(stage, subject):
         second()
 
         row = session.execute(SUBJECTS[subject][1]).fetchone()
+        if pair[0] == "resume" and pair[1] in {"hold", "timed"}:
+            # A pause is accepted however old its page is.
+            assert HOLDS[pair[1]](*row), pair
+            assert not is_told(pages[1]), pair
+            continue
         assert HOLDS[pair[0]](*row), pair
         assert HOLDS[pair[1]](*row) or is_told(pages[1]), pair
 

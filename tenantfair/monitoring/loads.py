@@ -192,10 +192,10 @@ def _counts(row: dict[str, Any]) -> dict[str, Count]:
 
 
 def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
-    columns = (row[name] or () for name in ("queues", "limits", "due_since", "ready_since"))
-    for queue, limit, since, ready_since in zip(*columns, strict=True):
+    columns = (row[name] or () for name in ("queues", "limits", "due_since", "ready_since", "tokens"))
+    for queue, limit, since, ready_since, token in zip(*columns, strict=True):
         workers = capacity.cause(queue, row["scope_key"])
-        has_let_go = None if limit else _limit_that_let_go(row, since, ready_since, capacity, queue)
+        has_let_go = None if limit else _limit_that_let_go(row, since, ready_since, capacity, queue, token)
         cause = limit or has_let_go or workers
         # A member without a run of its own is not being served, whatever its group holds.
         is_served = row["running"] and workers == "workers_full"
@@ -211,16 +211,21 @@ def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
 
 
 def _limit_that_let_go(
-    row: dict[str, Any], since: datetime, ready_since: datetime, capacity: Capacity, queue: str | None
+    row: dict[str, Any],
+    since: datetime,
+    ready_since: datetime,
+    capacity: Capacity,
+    queue: str | None,
+    token: timedelta | None,
 ) -> Limit | None:
     """Return the limit that paces a tenant which has room at this moment, so that its cause is steady."""
     workers = capacity.cause(queue, row["scope_key"])
     if workers == "no_worker":
         return None
     # If a token waits for a thread for longer than the next one takes to come, the workers set the pace.
-    patience = _BETWEEN_RUNS if workers == "awaiting_turn" else min(_BETWEEN_RUNS, row["token"] or _NO_TIME)
+    patience = _BETWEEN_RUNS if workers == "awaiting_turn" else min(_BETWEEN_RUNS, token or _NO_TIME)
     if since < ready_since and row["now"] - ready_since < patience:
-        return "at_cap" if queue in row["capped_queues"] and not row["token"] else "rate_limited"
+        return "at_cap" if queue in row["capped_queues"] and not token else "rate_limited"
     freed = sum(since < finished_at for finished_at in row["just_finished"] or ())
     threads = sum(worker.threads for worker in capacity.serving(queue))
     was_full = row["cap"] is not None and row["cap"] <= min(row["running"] + freed, threads)

@@ -69,6 +69,7 @@ SELECT
     work.limits,
     work.due_since,
     work.ready_since,
+    work.tokens,
     -- A grant and a change of the tenant's limits both set updated_at. A finish may have freed a slot.
     greatest(nullif(part.updated_at, part.created_at), finishes.last) AS moved_at,
     finishes.just_finished,
@@ -79,7 +80,6 @@ SELECT
         ORDER BY wake_at DESC LIMIT 1
     ) AS since_arrival,
     CASE WHEN lease.has_limits THEN coalesce(part.max_active, lease.max_active) END AS cap,
-    coalesce(part.rate_micros, lease.rate_micros) * interval '1 microsecond' AS token,
     ARRAY (SELECT key FROM jsonb_each(tenantfair_queue_limits()) WHERE value ? 'cap' AND NOT value ? 'rate') AS capped_queues,
     statement_timestamp() AS now
 FROM unnest(%(scope_keys)s::text[]) AS wanted (scope_key)
@@ -102,7 +102,13 @@ LEFT JOIN LATERAL (
 CROSS JOIN LATERAL (
     SELECT
         array_agg(queue_name) AS queues, array_agg(held_by) AS limits, array_agg(due_at) AS due_since,
-        array_agg(ready_at) AS ready_since
+        array_agg(ready_at) AS ready_since,
+        -- The time between two tokens of the tenant's slower rate: its own, or that in the queue.
+        array_agg(interval '1 microsecond' * greatest(coalesce(part.rate_micros, lease.rate_micros), (
+            SELECT (tenantfair_queue_bucket(tenant, due.queue_name, policy)).rate_micros
+            FROM tenantfair_policy AS policy, tenantfair_partition AS tenant
+            WHERE policy.id = 1 AND policy.queue_rates ? due.queue_name AND tenant.scope_key = part.scope_key
+        ))) AS tokens
     FROM (
         SELECT
             queue_name,

@@ -115,6 +115,19 @@ def test_between_two_runs_an_overload_stays_late_and_a_cap_stays_an_explanation(
     assert late() == {}
 
 
+@pytest.mark.parametrize(("rate", "found"), [("1/h", {}), ("1/s", {"default": "warning"})])
+@pytest.mark.parametrize("in_queue", [False, True])
+def test_a_rate_stays_an_explanation_while_a_new_token_waits_for_a_thread(settings, in_queue, rate, found):
+    settings.TENANTFAIR |= {"QUEUE_RATES": {"default": rate}} if in_queue else {"DEFAULT_RATE": rate}
+    policy.synchronize()
+    worker()
+    due("acme", hours=3)
+    empty_at = ago(60 + (HOUR if rate == "1/h" else 1))
+    Partition.objects.update(bucket_empty_at=empty_at, queue_buckets={"default": empty_at.isoformat()})
+
+    assert late() == found
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("crowd_hours", [2, 0.75, 0])
 @pytest.mark.parametrize("in_group", [False, True])

@@ -88,16 +88,21 @@ def adopt_settings(alias: str, settings: Settings) -> None:
 
 
 def has_new_rates(alias: str) -> bool:
-    """Return whether the settings have a default rate or queue limits that no worker has stored yet."""
+    """Return whether the settings have rates or queue limits that no worker has stored yet."""
     row, settings = Policy.objects.using(alias).get(id=1), get_settings()
     has_new_default = row.rate_micros != rate_columns(settings.default_rate)["rate_micros"]
-    return has_new_default or bool(limits_drift(row, settings.queue_limits))
+    has_new_in_queues = row.queue_rates != settings.queue_rates
+    return has_new_default or has_new_in_queues or bool(limits_drift(row, settings.queue_limits))
 
 
 def settings_digest(settings: Settings) -> str:
     """Return a short name for the values that the settings give to the policy."""
-    values: list[object] = [settings.engine, settings.default_max_active_runs, _columns(settings)]
-    if settings.queue_limits:  # the last release must compute the same digest
+    columns = _columns(settings)
+    values: list[object] = [settings.engine, settings.default_max_active_runs, columns]
+    # Newer settings count only if they are used, because the last release must compute the same digest.
+    if not settings.queue_rates:
+        del columns["queue_rates"]
+    if settings.queue_limits:
         values.append(settings.queue_limits)
     if settings.queue_turns:
         values.append(settings.queue_turns)

@@ -6,7 +6,7 @@ import pytest
 from django.db.models.functions import Now
 
 from tenantfair import policy
-from tenantfair.models import Run, WorkerStatus
+from tenantfair.models import Policy, Run, WorkerStatus
 from tests.install.sites import around_each_commit, running_site, without_additions
 from tests.support.db.domains import migrate, scratch_alias
 from tests.support.db.rows import in_background
@@ -59,6 +59,13 @@ def test_it_reads_and_finishes_what_todays_code_has_left(old, new):
 
     for site in (old, new):
         site("succeed", "tenantfair_doctor")
+
+
+def test_its_workers_and_todays_agree_that_the_same_settings_are_the_same(old, new, alias):
+    for site in (old, new):
+        site("succeed", "tenantfair_worker --batch")
+
+    assert len(Policy.objects.using(alias).get().settings_history) == 1
 
 
 def test_its_workers_serve_a_limited_queue_and_keep_its_limit(old, new, alias):

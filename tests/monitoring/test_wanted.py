@@ -166,7 +166,12 @@ def test_a_minutes_tokens_count_up_to_the_running_runs_and_the_cap(owner, rate, 
 
 
 @pytest.mark.parametrize(
-    "limit", [lambda rate: {"DEFAULT_RATE": rate}, lambda rate: {"QUEUE_LIMITS": {"mail": {"rate": rate}}}]
+    "limit",
+    [
+        lambda rate: {"DEFAULT_RATE": rate},
+        lambda rate: {"QUEUE_LIMITS": {"mail": {"rate": rate}}},
+        lambda rate: {"QUEUE_RATES": {"mail": rate}},
+    ],
 )
 def test_a_rate_that_is_raised_in_the_settings_asks_for_a_worker_to_store_it(settings, limit):
     settings.TENANTFAIR = settings.TENANTFAIR | limit("1/h")

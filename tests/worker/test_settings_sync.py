@@ -55,6 +55,7 @@ def cap():
         {"DEFAULT_RATE": "9/s", "DEFAULT_BURST": 3},
         {"SHARE": "starts"},
         {"QUEUE_CAPS": {"default": 1}},
+        {"QUEUE_RATES": {"default": "1/s"}},
         {"QUEUE_TURNS": ["default"]},
         {"LEASE_SECONDS": 120},
         {"LEASE_RECOVERY": "manual"},

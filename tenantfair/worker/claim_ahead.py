@@ -23,7 +23,7 @@ from tenantfair.worker.pool import ThreadShare
 _PATIENCE_SECONDS: Final = 0.2
 # A run of this length is not short, however slow the claims are.
 _LONGEST_SHORT_RUN: Final = 0.02
-# By how much a short run may outlast a claim. It shares the GIL with the claims and outcomes of the others.
+# By how much a short run in a thread may outlast a claim. It shares the GIL with claims and outcomes.
 _MARGIN_SECONDS: Final = 0.004
 # After this many short runs, each further one earns a lease. A slower run costs several.
 _PROOF: Final = 32
@@ -74,14 +74,15 @@ class ClaimAhead:
                 # A cursor that stands still has found nobody whose turn it is.
                 self._owes_turns = call.before != call.after < self._lap_end
 
-    def note_run(self, seconds: float) -> None:
-        """Note a task that has ended after `seconds`."""
+    def note_run(self, seconds: float, *, in_thread: bool = True) -> None:
+        """Note a task that has ended after `seconds`, in a thread or else in a task process."""
+        margin = _MARGIN_SECONDS if in_thread else 0.0
         with self._lock:
             # With few threads, even short runs can be too long for so many leases.
             is_behind = self._longest_wait() > _PATIENCE_SECONDS / 2
             if self._owes_turns or seconds > _PATIENCE_SECONDS or self._has_stalled():
                 self._credit = 0
-            elif is_behind or seconds >= min(self._claim_seconds + _MARGIN_SECONDS, _LONGEST_SHORT_RUN):
+            elif is_behind or seconds >= min(self._claim_seconds + margin, _LONGEST_SHORT_RUN):
                 self._credit = max(self._credit - _PENALTY, 0)
             elif not self._threads.can_lend:
                 return  # it ran on the reserve, which says nothing about the threads that leases wait for

@@ -60,12 +60,14 @@ class TestRule:
             note(ahead, seconds)
             assert ahead.demand == 0
 
-    def test_runs_of_a_few_milliseconds_are_short_however_quick_the_claims_are(self, clock):
+    @pytest.mark.parametrize(("in_thread", "demand"), [(True, 84), (False, 0)])
+    def test_only_in_a_thread_may_a_short_run_outlast_a_claim(self, clock, in_thread, demand):
         ahead = rule(clock, claim=0.001)
 
-        note(ahead, *[0.003] * 1000)
+        for _ in range(1000):
+            ahead.note_run(0.003, in_thread=in_thread)
 
-        assert ahead.demand == 84
+        assert ahead.demand == demand
 
     def test_short_runs_on_the_reserve_do_not_count(self, clock):
         threads = ThreadShare(ThreadPool(4, None), Wakeup())

@@ -145,7 +145,7 @@ class Completer(Service):
         held.is_given_back = isinstance(outcome, Released)
         self._end(held)
         if seconds:
-            self._ahead.note_run(seconds)
+            self._ahead.note_run(seconds, in_thread=held.kill_child is None)
             if self._ahead:
                 self.on_free_thread()
         outcome = held.monitor.meter.ending(outcome)

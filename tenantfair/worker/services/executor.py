@@ -245,7 +245,8 @@ class Executor:
             with self._lock:
                 self._jobs -= 1
             cpu_seconds, seconds = time.thread_time() - cpu_before, time.monotonic() - started
-            self._unstarted.note_run(held.lease.task_path, cpu_seconds, seconds)
+            # A task process has a GIL of its own, so no job waits for its run.
+            self._unstarted.note_run(held.lease.task_path, 0.0 if held.kill_child else cpu_seconds, seconds)
             job.completer.conclude(held, outcome, seconds)
             allocator.note_task_end()
         return outcome

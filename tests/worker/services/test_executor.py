@@ -54,6 +54,23 @@ def test_tasks_that_wait_for_each_other_all_run_at_once(
     assert len(rig.executor._threads) == 8
 
 
+@pytest.mark.parametrize("is_isolated", [False, True])
+def test_only_a_run_in_a_thread_counts_as_load(monkeypatch: pytest.MonkeyPatch, is_isolated: bool) -> None:
+    rig, noted = ExecutorRig(), []
+
+    def attempt(job: Any, _: Any) -> Outcome:
+        job.held.kill_child = (lambda: None) if is_isolated else None
+        return Completed(job.held.lease, None)
+
+    monkeypatch.setattr(rig.executor, "_attempt", attempt)
+    monkeypatch.setattr(rig.executor._unstarted, "note_run", lambda _, cpu, __: noted.append(cpu > 0))
+    rig.launch(claimed_lease())
+
+    assert isinstance(rig.next_outcome(), Completed)
+    assert noted == [not is_isolated]
+    assert rig.executor.stop(LONGEST_WAIT_SECONDS)
+
+
 def test_a_lease_is_taken_up_though_all_but_one_thread_is_busy(monkeypatch: pytest.MonkeyPatch) -> None:
     gate = threading.Event()
     begun: list[Any] = []

@@ -171,18 +171,22 @@ class WorkloadEnvironment:
         return self._client(sys.executable, "ours", self._released(), BENCH_SETTINGS=chosen)
 
     def quick_start(self, *, released=False, adapter="ours", python=sys.executable, **more):
-        """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair."""
+        """Return a client with the README's settings, and otherwise the defaults of Django and tenantfair.
+
+        `released` is True for the last release, or the number of an earlier one.
+        """
         variables = {
             "BENCH_SETTINGS": json.dumps((RELEASED_SETTINGS if released else {}) | more),
             "BENCH_DEFAULTS": "1",
         }
-        return self._client(python, adapter, self._released() if released else ROOT, **variables)
+        release = releases.LAST_RELEASE if released is True else released
+        return self._client(python, adapter, self._released(release) if release else ROOT, **variables)
 
-    def _released(self):
-        folder = self.folder / "release"
+    def _released(self, release=releases.LAST_RELEASE):
+        folder = self.folder / f"release_{release.replace('.', '_')}"
         if not folder.exists():
             try:
-                releases.extract(releases.LAST_RELEASE, folder)
+                releases.extract(release, folder)
             except releases.ReleaseMissing as reason:
                 raise NotRun(str(reason)) from reason
         return folder
@@ -203,16 +207,19 @@ class WorkloadEnvironment:
         """Return a client with the Celery of this environment, so that every broker gets the same version."""
         return self._client(sys.executable, adapter, BENCH_BROKER=broker, BENCH_DEFAULTS="1")
 
-    def beside(self, client, *, released=False):
+    def beside(self, client, *, released=False, **variables):
         """Return one more process like `client` on the same database, or one with the last release."""
         older = {"PYTHONPATH": f"{self._released()}{os.pathsep}{ROOT}"} if released else {}
-        other = Client(client.command, client.environment | older)
+        other = Client(client.command, client.environment | older | variables)
         self.cleanup.callback(other.close)
         return other
 
     def _client(self, python, adapter, package=ROOT, **variables):
         command = [python, "-P", "-m", "tests.benchmarks.adapters", adapter]
-        template, database = f"{adapter}_{int(package == ROOT)}", f"bench_{next(self._numbers)}"
+        template, database = (
+            f"{adapter}_{'tree' if package == ROOT else package.name}",
+            f"bench_{next(self._numbers)}",
+        )
 
         def connect(name):
             # Nothing is inherited, so no variable can send a client to another server or broker.

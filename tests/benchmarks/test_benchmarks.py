@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from example_project.demo.replay import swf
-from tests.benchmarks import chart, computing, fairness, harness, logs, wide, workers, workloads
+from tests.benchmarks import chart, computing, fairness, harness, logs, short_runs, wide, workers, workloads
 from tests.benchmarks.__main__ import main
 from tests.benchmarks.fleet import idle_workers
 from tests.benchmarks.report import Row, ratio
@@ -80,6 +80,19 @@ def test_the_quick_start_is_measured_with_the_readmes_settings_alone():
             pytest.skip(str(reason))
 
     assert [(row.figure > 0, row.at_least) for row in rows] == [(True, 0.97), (True, 0.97)]
+
+
+def test_short_runs_are_measured_also_across_a_delay(monkeypatch):
+    monkeypatch.setattr(short_runs, "OTHERS", short_runs.OTHERS[-1:])
+    with harness.start(0.005) as bench, bench.scope():
+        try:
+            rates = [*short_runs.rates(bench, delay=short_runs.DELAY_SECONDS), *short_runs.empty(bench)]
+            starts = list(short_runs.starts(bench))
+        except harness.NotRun as reason:
+            pytest.skip(str(reason))
+
+    assert [row.at_least for row in rates if row.figure > 0] == [1.35, 0.97, 0.97, 1]
+    assert [row.at_most for row in starts] == [1] * 5
 
 
 def test_the_figures_of_the_manual_are_measured():

@@ -211,12 +211,12 @@ def cpu_per_run(client, worker, task_name, runs):
 
 
 @contextmanager
-def running_worker(bench, client, *arguments):
+def running_worker(bench, client, *arguments, **variables):
     """Yield a new worker, and the empty log of its starts."""
     log = Path(client.environment["BENCH_STARTS"])
     log.write_text("")
     with bench.scope():
-        worker = bench.beside(client)
+        worker = bench.beside(client, **variables)
         worker.send("work", *arguments)
         yield worker, log
 

@@ -7,7 +7,7 @@ import sys
 from functools import partial
 from statistics import median
 
-from tests.benchmarks import ageing, logs, workers
+from tests.benchmarks import ageing, logs, short_runs, workers
 from tests.benchmarks.computing import computing
 from tests.benchmarks.fairness import THREADS
 from tests.benchmarks.figures import figures
@@ -455,4 +455,4 @@ _LOGS = {
     "grid-logs": partial(logs.compare, cases=logs.OF_GRID),
 }
 WORKLOADS = {each.__name__: each for each in (noise, figures, defaults, *_CLAIMS, *_WRITES, *_WORKERS)}
-WORKLOADS |= _LOGS
+WORKLOADS |= short_runs.WORKLOADS | _LOGS

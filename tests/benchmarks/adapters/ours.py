@@ -126,6 +126,15 @@ def segfault(context):
         signal.raise_signal(signal.SIGSEGV)
 
 
+KINDS = {
+    "empty": (noop, []),
+    "one query": (reading, []),
+    "ten queries": (reporting, [0]),
+    "5 ms": (sleeping, [0.005]),
+    "100 ms": (sleeping, [0.1]),
+}
+
+
 def package_path():
     return tenantfair.__path__[0]
 
@@ -478,6 +487,14 @@ def enqueue_at(jobs):
 
 def enqueue_named(task_name, number):
     enqueue_backlog(number, globals()[task_name])
+
+
+def enqueue_kinds(names, number, tenants):
+    """Enqueue runs of the named `KINDS`. Each tenant gets all of them."""
+    kinds = [KINDS[name] for name in _random.choices(names, k=number)]
+    runs.enqueue_many(
+        runs.NewRun(task=each, args=args, tenant_id=f"t{n % tenants}") for n, (each, args) in enumerate(kinds)
+    )
 
 
 def enqueue_holders(number, gate):

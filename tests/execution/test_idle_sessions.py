@@ -106,6 +106,26 @@ def test_a_session_that_the_server_has_ended_fails_no_run(slot, monkeypatch, tru
     assert slot.run(pid) != first
 
 
+def test_nor_does_one_whose_end_is_announced_while_its_socket_is_still_open(slot, monkeypatch):
+    monkeypatch.setattr(reuse, "_TRUSTED_SECONDS", 600)
+    kept = session_of_a_task(slot)
+    sql(f"SELECT pg_terminate_backend({kept.info.backend_pid}, 10000)", "default")
+    ours, server = socket.socketpair()
+
+    def hang_up_when_asked():
+        server.recv(1)
+        server.shutdown(socket.SHUT_RDWR)
+
+    with ours, server:
+        ours.setblocking(False)
+        server.sendall(os.read(kept.fileno(), 4096))
+        os.dup2(ours.fileno(), kept.fileno())
+        threading.Thread(target=hang_up_when_asked, daemon=True).start()
+
+        assert slot.run(pid)
+        assert kept.closed
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("before", ["its reset", "its next task"])
 def test_a_session_that_falls_silent_holds_no_run_up(slot, monkeypatch, before):

@@ -144,10 +144,7 @@ def prepare_for_pool(connection: Any) -> None:
 def resume(session: psycopg.Connection[Any], origin: Origin, time_zone: str | None, idle_for: float) -> bool:
     """Prepare a session for use, `idle_for` seconds after its last answer. Return False if it is lost."""
     try:
-        if idle_for < _TRUSTED_SECONDS and time_zone == origin.time_zone:
-            # Neither waits. If the server has ended the session, one reads its message and the other fails.
-            session.pgconn.consume_input()
-            session.pgconn.consume_input()
+        if idle_for < _TRUSTED_SECONDS and time_zone == origin.time_zone and not _has_notice(session):
             return True
         with Deadline(lambda: session, _ANSWER_SECONDS) as deadline:
             _send(session, _reset_command(time_zone))
@@ -192,6 +189,17 @@ def _reset(connection: Any, origin: Origin) -> bool:
     for _ in session.notifies(timeout=0):
         pass
     return True
+
+
+def _has_notice(session: psycopg.Connection[Any]) -> bool:
+    """Return whether the server has spoken unasked, as it does some milliseconds before it hangs up."""
+    notices: list[object] = []
+    session.add_notice_handler(notices.append)
+    # These read and parse what has arrived. Unlike a poll of the socket, they keep the GIL.
+    session.pgconn.consume_input()
+    session.pgconn.get_result()
+    session.remove_notice_handler(notices.append)
+    return bool(notices)
 
 
 @lru_cache

@@ -3,6 +3,9 @@
 Most of the cost of a claim is fixed. So a worker whose runs are that short asks for more than it has threads,
 and the surplus waits here in the order of its grants. A lease that has waited too long is given back.
 
+A lease whose tenant has no other here may pass, or a quiet tenant would wait for all of a flood's. At least
+every second thread goes to the oldest lease, so many quiet tenants cannot hold up a busy one.
+
 This changes only the demand. The claim still decides whose turn it is, and a waiting lease holds a slot.
 No waiting lease gets a thread of the worker's reserve, which serves the claims that follow a give-back.
 """
@@ -40,6 +43,9 @@ class ClaimAhead:
         self._lock = threading.Lock()
         # Oldest first, each with the time at which it began to wait.
         self._waiting: deque[tuple[float, HeldLease]] = deque()
+        # Those of them that may pass, and whether the last one to start has done so.
+        self._quiet: deque[tuple[float, HeldLease]] = deque()
+        self._has_passed = False
         self._credit = 0
         self._last_end = clock()
         # A moving average.
@@ -94,15 +100,20 @@ class ClaimAhead:
         """Let `leases` wait for threads."""
         now = self._clock()
         with self._lock:
-            self._waiting.extend((now, held) for held in leases)
+            tenants = {held.lease.tenant_id for _, held in self._waiting}
+            for held in leases:
+                self._waiting.append(entry := (now, held))
+                if held.lease.tenant_id not in tenants:
+                    tenants.add(held.lease.tenant_id)
+                    self._quiet.append(entry)
 
     def take_next(self) -> HeldLease | None:
-        """Occupy a free thread for the lease that has waited longest, unless that is overdue."""
+        """Occupy a free thread for the next lease, unless one is overdue."""
         with self._lock:
             if not (self._waiting and self._threads.can_lend):
                 return None
             if self._longest_wait() <= _PATIENCE_SECONDS and self._threads.take(1, is_ahead=True):
-                return self._waiting.popleft()[1]
+                return self._pop()
             return None
 
     def take_overdue(self) -> list[HeldLease]:
@@ -120,7 +131,16 @@ class ClaimAhead:
             self._credit, self._owes_turns, self._lap_end = 0, True, None
             leases = [held for _, held in self._waiting]
             self._waiting.clear()
+            self._quiet.clear()
         return leases
+
+    def _pop(self) -> HeldLease:
+        entry = oldest = self._waiting[0]
+        if self._quiet and (self._quiet[0] is oldest or not self._has_passed):
+            entry = self._quiet.popleft()
+        self._has_passed = entry is not oldest
+        self._waiting.remove(entry)
+        return entry[1]
 
     def _has_stalled(self) -> bool:
         """Return whether no task has ended lately. Short runs before a pause say nothing about the next."""

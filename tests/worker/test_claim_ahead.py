@@ -45,6 +45,10 @@ def note(ahead, *durations):
         ahead.note_run(seconds)
 
 
+def leases(tenants):
+    return [SimpleNamespace(lease=SimpleNamespace(tenant_id=each), token=uuid4()) for each in tenants]
+
+
 class TestRule:
     @pytest.mark.parametrize(("short_runs", "demand"), [(PROOF, 0), (PROOF + 1, 5), (1000, 84)])
     def test_short_runs_raise_the_demand_up_to_a_limit(self, clock, short_runs, demand):
@@ -88,19 +92,30 @@ class TestRule:
         threads = ThreadShare(ThreadPool(4, None), Wakeup())
         ahead = rule(clock, threads=threads, short_runs=PROOF + 10)
         threads.take(4)
-        ahead.add("abc")
+        ahead.add(waiting := leases("abc"))
         assert (ahead.demand, ahead.take_next()) == (7, None)
 
         threads.end_task("ended", had_thread=True)
 
-        assert [ahead.take_next(), ahead.take_next()] == ["a", None]
+        assert [ahead.take_next(), ahead.take_next()] == [waiting[0], None]
         assert (ahead.demand, threads.free, threads.reserve(256)) == (7, 0, 0)
         threads.forget(["ended"])
         assert ahead.demand == 8
 
+    @pytest.mark.parametrize(
+        ("granted", "started"),
+        [("aaaaq", "aqaaa"), ("aaaaqq", "aqaaaq"), ("aaaaxyz", "axayaza"), ("ababab", "ababab")],
+    )
+    def test_a_quiet_tenant_passes_a_flood_and_does_not_stop_it(self, clock, granted, started):
+        ahead = rule(clock, threads=ThreadShare(ThreadPool(10, None), Wakeup()))
+        for held in leases(granted):
+            ahead.add([held])
+
+        assert "".join(held.lease.tenant_id for held in iter(ahead.take_next, None)) == started
+
     def test_fewer_are_claimed_ahead_before_they_would_be_given_back(self, clock):
         ahead = rule(clock, short_runs=PROOF + 20)
-        ahead.add("a")
+        ahead.add(leases("a"))
         before, clock.now = ahead.demand, LATE / 2
 
         note(ahead, SHORT)
@@ -110,15 +125,15 @@ class TestRule:
     def test_an_overdue_lease_does_not_start_although_a_thread_is_free(self, clock):
         """As after a pause of the process, in which the run may have been cancelled or taken over."""
         ahead = rule(clock)
-        ahead.add("ab")
+        ahead.add(waiting := leases("ab"))
         clock.now = LATE
 
-        assert (ahead.take_next(), ahead.take_overdue(), len(ahead)) == (None, ["a", "b"], 0)
+        assert (ahead.take_next(), ahead.take_overdue(), len(ahead)) == (None, waiting, 0)
 
     @pytest.mark.parametrize("last", [((3, 90), (4, 50)), ((3, 90), (3, 90))], ids=["a lap", "no turn"])
     def test_tenants_that_have_lost_a_turn_get_one_before_more_is_claimed_ahead(self, clock, last):
         ahead = rule(clock, short_runs=1000)
-        ahead.add("a")
+        ahead.add(leases("a"))
         ahead.take_all()
 
         demands = []
@@ -348,7 +363,7 @@ class TestWorker:
         monkeypatch.setattr(runs, "settle", lambda batch, using: sizes.append(len(batch)) or settle(batch))
         context = worker_context(threads=1)
         context.connections.probe()
-        context.ahead.add(["waits"])
+        context.ahead.add(leases("a"))
         storing = completer.Completer(context)
         ended = in_django_thread(storing.run)
         try:

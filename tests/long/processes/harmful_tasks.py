@@ -80,7 +80,7 @@ HARMS = HANGS | {
 def claim_ahead():
     """Make this worker claim ahead from now on, and let the leases wait for ever."""
     ahead._PROOF, ahead._PATIENCE_SECONDS = -5, 1e9
-    ahead.ClaimAhead.note_run = lambda self, seconds: None
+    ahead.ClaimAhead.note_run = lambda *_, **__: None
 
 
 @task(takes_context=True)

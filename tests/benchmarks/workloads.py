@@ -208,7 +208,7 @@ def options(bench):
 def queue_caps(bench):
     """Yield what the tenants' own caps in a queue cost, beside the same cap for all in the last release."""
     ours, released = bench.ours(QUEUE_CAPS={"default": 1}), bench.release(QUEUE_CAPS={"default": 3})
-    ours.set_queue_caps("t", 1000, {"default": 3})
+    ours.configure_tenants("t", 1000, {"queue_caps": {"default": 3}})
     for what, sides, most in (
         ("a claim, 1,000 tenants with their own cap in a queue", (ours, released), 1.1),
         ("a plain claim", bench.both(), 1.05),
@@ -224,6 +224,7 @@ def queue_rates(bench):
     sides = [bench.ours(QUEUE_RATES={"default": "1/d"}) for _ in range(2)]
     for client, tenants in zip(sides, (bench.size(1000), 10), strict=True):
         client.seed("t", tenants, 5)
+        client.configure_tenants("free", 10, {"queue_rates": {"default": {"rate": "1000/s", "burst": 1000}}})
         client.prepare()
         client.claim_all()
     results = bench.alternate(*(partial(client.first_grant, 10) for client in sides), rounds=15)

@@ -188,11 +188,11 @@ def set_options(prefix, tenants):
                 policy.pause(tenant)
 
 
-def set_queue_caps(prefix, tenants, caps):
+def configure_tenants(prefix, tenants, options):
     policy.synchronize()
     with transaction.atomic():
         for number in range(tenants):
-            policy.configure(f"{prefix}{number}", queue_caps=caps)
+            policy.configure(f"{prefix}{number}", **options)
 
 
 def prepare(claim_options=()):

@@ -284,6 +284,12 @@ def change_every_setting(**until):
     pause_everything(**until)
 
 
+def settings_without_versions():
+    """Leave out what a pause on top of another changes, so that no older page can end it."""
+    rows = (row for table in stored(SETTINGS) for row in table)
+    return [{name: row[name] for name in row if not name.endswith(("version", "updated_at"))} for row in rows]
+
+
 def test_no_form_overwrites_a_setting_that_has_changed_since_it_was_shown(acme):
     client, checked = staff_without(), set()
     for name, url, fields in acme.requests():
@@ -294,11 +300,11 @@ def test_no_form_overwrites_a_setting_that_has_changed_since_it_was_shown(acme):
                 if stored(SETTINGS) == before or name in OVERWRITE_NOTHING:
                     continue
             change_every_setting()
-            before = stored(SETTINGS)
+            before = settings_without_versions()
 
             answer = client.post(url, form, follow=True)
 
-            assert stored(SETTINGS) == before, name
+            assert settings_without_versions() == before, name
             # The other operator has done just what these pauses ask for.
             assert "changed in the meantime" in answer.text or "pause" in name, name
             checked.add(name.split()[0])

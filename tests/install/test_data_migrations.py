@@ -21,7 +21,7 @@ from tests.support.tasks import echo
 pytestmark = pytest.mark.django_db(transaction=True)
 
 # These need a lease or no database, or have a twin that is called.
-NOT_CALLED = {"checkpoint", "finish", "heartbeat", "settle", "state_of", "await_", "restore_policy_row"}
+NOT_CALLED = {"checkpoint", "finish", "heartbeat", "settle", "state_of", "await_"}
 
 
 def call_every_function(_apps, editor):

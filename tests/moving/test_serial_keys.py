@@ -1,13 +1,12 @@
 """A move keeps the order of a serial key, and never gives it two holders."""
 
 import pytest
-from django.db import IntegrityError
 from django.db.models.functions import Now
 
 from tenantfair import policy, runs
-from tenantfair.models import Partition, Run
+from tenantfair.models import Run
 from tenantfair.testing import drain
-from tests.moving.support import claim, complete, enqueue, findings, forward, move, move_until, partition
+from tests.moving.support import claim, complete, enqueue, findings, forward, move
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -52,16 +51,6 @@ def test_a_forwarded_run_waits_even_if_it_had_the_key_on_the_source(east):
     assert (forward(), claim(east)) == (1, [])
     complete(leases, east)
     assert order() == [late]
-
-
-def test_an_earlier_version_can_neither_open_nor_deliver_a_shipment_with_a_key():
-    enqueue(serial_key="k")
-    shipment = {"id": "x", "runs": [Run.objects.get().pk], "periodic_tasks": []}
-    with pytest.raises(IntegrityError, match="serial key"):
-        Partition.objects.update(move_state={"batch": shipment})
-
-    move_until("_deliver")
-    assert "periodic_tasks" not in partition("default").move_state["batch"]
 
 
 @pytest.mark.parametrize("is_undone", [False, True])

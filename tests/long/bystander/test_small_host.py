@@ -24,7 +24,7 @@ def test_it_needs_one_worker_process_and_at_most_ten_connections(tmp_path):
         counts.append(cursor.execute(OTHER_SESSIONS, [began]).fetchone()[0])
         return not Run.objects.exclude(status="completed").exists()
 
-    names, counts = {}, []
+    names, counts = {"TENANTFAIR": {}}, []
     exec(next(each.text for each in blocks(ROOT / "README.md") if "RESERVE_PROCESS" in each.text), names)
     runs.enqueue_many(runs.NewRun(task=work, tenant_id=number % 25) for number in range(500))
     with closing(Scene(tmp_path, 0, names["TENANTFAIR"])) as scene, connection.cursor() as cursor:

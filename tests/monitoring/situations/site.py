@@ -46,7 +46,8 @@ class Site(ExitStack):
         self._situation, self._settings, self._folder = situation, settings, folder
         self._feeds = []
         self._started = 0
-        self.configure(POLL_INTERVAL=0.25)
+        # The situations are about threads, which are not the default beside Celery.
+        self.configure(POLL_INTERVAL=0.25, POOL="threads")
 
     def configure(self, **values):
         self._settings.TENANTFAIR = self._settings.TENANTFAIR | values

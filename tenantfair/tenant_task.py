@@ -220,13 +220,12 @@ class TenantTask(GenericTask[P, R]):
         """Pickle the task as its path and what differs from its definition, which may hold lambdas."""
         definition = _defined_at(self.module_path)
         defined = _arguments(definition)
+        inherited = (*OPTION_NAMES, "stores_timeout", "tenant_function", "run_metadata")
         changes = {
             name: value
             for name, value in _arguments(self).items()
             if name not in ("func", "checks_arguments", "options_revision")
-            and not (
-                name in (*OPTION_NAMES, "stores_timeout", "tenant_function") and value is defined.get(name)
-            )
+            and not (name in inherited and value is defined.get(name))
         }
         if revision_of(self) < revision_of(definition):  # with the definition's, it would count as a copy
             changes["options_revision"] = self.options_revision

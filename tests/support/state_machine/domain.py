@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from copy import deepcopy
 from typing import Any
+from unittest import mock
 
 import pytest
 from django.conf import settings
@@ -14,6 +15,7 @@ from django.db import OperationalError, connections, transaction
 from django.test import override_settings
 from psycopg.rows import namedtuple_row
 
+from tenantfair.db import dedicated
 from tests.support import claims
 
 OTHER = "other"
@@ -110,7 +112,13 @@ class ServerDomain:
         # Opened here: Django's test cases refuse to open an alias that they did not know when they started.
         connections[OTHER].close()
         connections[OTHER].connect()
-        with transaction.atomic(using=OTHER):
+        create = dedicated.create
+
+        def create_open(*arguments: Any) -> Any:
+            (second := create(*arguments)).connect()
+            return second
+
+        with mock.patch.object(dedicated, "create", create_open), transaction.atomic(using=OTHER):
             yield
             with connections[OTHER].cursor() as cursor:
                 cursor.execute("SELECT pg_backend_pid()")

@@ -29,7 +29,8 @@ LATEST_FAILURES: Final = 1000
 # The actions of the history that take runs out of the backlog, and the names of the states of due runs.
 _EMPTYING: Final = ("cancel_many", "remove_tenant", "move_finished")
 _DUE: Final = frozenset({"due", "queued", "ready"})
-_LATEST_CANCELS: Final = 1000
+# How many entries of the history are searched for them.
+LATEST_ENTRIES: Final = 1000
 _OTHER: Final = ("", "")
 # A task path and an error class of this length fit into an index entry, whatever their characters.
 _LONGEST_NAME: Final = 300
@@ -95,10 +96,13 @@ def corrected_series(period: Period, *, using: str) -> list[Point]:
 
 def cancels_since(since: datetime, *, using: str) -> list[tuple[float, int | None]]:
     """Return when runs were cancelled or moved in bulk, and how many were due if the history says so."""
-    entries = AuditEntry.objects.using(using).filter(at__gte=since, action__in=_EMPTYING)
-    latest = entries.exclude(after__has_key="part_of").order_by("-at")[:_LATEST_CANCELS]
+    entries = AuditEntry.objects.using(using).filter(at__gte=since).order_by("-at", "-id")
+    with index_scans_only(using):
+        latest = list(entries.values_list("at", "action", "before", "after")[:LATEST_ENTRIES])
     cancels: list[tuple[float, int | None]] = []
-    for at, filters, counts in latest.values_list("at", "before", "after"):
+    for at, action, filters, counts in latest:
+        if action not in _EMPTYING or "part_of" in counts:
+            continue
         states = set(filters.get("state") or ["due", "any"])
         if counts.get("changed") != 0 and states & {*_DUE, "retrying"}:
             cancels.append((at.timestamp(), counts.get("changed") if states <= _DUE else None))

@@ -36,6 +36,7 @@ def bounds(monkeypatch):
         monkeypatch.setattr(figures, "LIVE_ROWS", 260)
         for module in (activity, tables):
             monkeypatch.setattr(module, "LATEST_FAILURES", 20)
+        monkeypatch.setattr(activity, "LATEST_ENTRIES", 50)
         monkeypatch.setattr(wanted, "TENANTS", 30)
         monkeypatch.setattr(similar, "NEIGHBOURS", 50)
         monkeypatch.setattr(diagnosis, "AHEAD_LIMIT", 200)

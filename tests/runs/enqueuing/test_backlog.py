@@ -153,6 +153,13 @@ def test_the_count_follows_savepoints_cancels_and_folds(settings):
     assert room() == 6
 
 
+def test_a_debounced_enqueue_counts_the_runs_of_its_own_transaction(settings):
+    default_quota(settings, 3)
+    runs.enqueue_many(many(3))
+    with pytest.raises(BacklogFull):
+        runs.enqueue(debounced, args=["a"], tenant_id="acme")
+
+
 def activity(table):
     with connection.cursor() as cursor:
         cursor.execute(

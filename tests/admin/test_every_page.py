@@ -300,11 +300,12 @@ def test_no_form_overwrites_a_setting_that_has_changed_since_it_was_shown(acme):
                 if stored(SETTINGS) == before or name in OVERWRITE_NOTHING:
                     continue
             change_every_setting()
-            before = settings_without_versions()
+            read = settings_without_versions if "pause" in name else lambda: stored(SETTINGS)
+            before = read()
 
             answer = client.post(url, form, follow=True)
 
-            assert settings_without_versions() == before, name
+            assert read() == before, name
             # The other operator has done just what these pauses ask for.
             assert "changed in the meantime" in answer.text or "pause" in name, name
             checked.add(name.split()[0])

@@ -5,7 +5,7 @@ import pytest
 from tenantfair import policy, runs
 from tenantfair.models import Run
 from tenantfair.testing import drain
-from tests.moving.support import claim, complete, move
+from tests.moving.support import claim, complete, move, move_until, partition
 from tests.support.db.rows import connect
 from tests.support.ends import enqueue, process
 
@@ -40,6 +40,12 @@ def test_the_move_waits_for_an_end_that_a_worker_is_turning_into_a_run(east, tol
     assert move().moved
     drain(using=east)
     assert told == [("", "cancelled")]
+
+
+def test_a_shipment_with_on_end_has_the_form_that_the_last_release_stores():
+    enqueue(using="default")
+    move_until("_deliver")
+    assert partition("default").move_state["batch"]["periodic_tasks"] is True
 
 
 def test_an_end_that_waits_for_a_move_says_so():

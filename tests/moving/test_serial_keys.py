@@ -6,7 +6,7 @@ from django.db.models.functions import Now
 from tenantfair import policy, runs
 from tenantfair.models import Run
 from tenantfair.testing import drain
-from tests.moving.support import claim, complete, enqueue, findings, forward, move
+from tests.moving.support import claim, complete, enqueue, findings, forward, move, move_until, partition
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -51,6 +51,12 @@ def test_a_forwarded_run_waits_even_if_it_had_the_key_on_the_source(east):
     assert (forward(), claim(east)) == (1, [])
     complete(leases, east)
     assert order() == [late]
+
+
+def test_a_shipment_with_a_key_has_the_form_that_the_last_release_stores():
+    enqueue(serial_key="k")
+    move_until("_deliver")
+    assert "periodic_tasks" not in partition("default").move_state["batch"]
 
 
 @pytest.mark.parametrize("is_undone", [False, True])

@@ -82,7 +82,6 @@ def exit_codes() -> Iterator[None]:
 
 
 def command_error(error: Exception, exit_code: int) -> CommandError:
-    """Return a `CommandError` with the message of `error` on one line."""
     return CommandError(_one_line(error), returncode=exit_code)
 
 
@@ -91,7 +90,6 @@ def _one_line(error: Exception) -> str:
 
 
 def add_common_arguments(parser: ArgumentParser) -> None:
-    """Add `--database` and `--format`."""
     parser.add_argument(
         "--database", metavar="ALIAS", help="only this database (default: the tenant's, or else each)"
     )
@@ -99,7 +97,6 @@ def add_common_arguments(parser: ArgumentParser) -> None:
 
 
 def add_format_argument(parser: ArgumentParser) -> None:
-    """Add `--format`."""
     parser.add_argument(
         "--format",
         type=str.lower,
@@ -107,6 +104,11 @@ def add_format_argument(parser: ArgumentParser) -> None:
         default="table",
         help="how to print (default: table)",
     )
+
+
+def add_limit_argument(parser: ArgumentParser, default: int, what: str) -> None:
+    text = f"{what} (default: {default})"
+    parser.add_argument("--limit", type=row_limit, default=default, metavar="N", help=text)
 
 
 def add_actor_argument(parser: ArgumentParser) -> None:
@@ -155,19 +157,15 @@ class DomainCommand(BaseCommand):
         if message:
             self.stderr.write(message, self.style.WARNING)
 
-    def on_each(self, options: Mapping[str, Any], action: Callable[[str], Answer]) -> None:
-        """Print what `action` answers for `--database`, or else for each database.
+    def on_each(
+        self, options: Mapping[str, Any], action: Callable[[str], Answer], chosen: Sequence[str] | None = None
+    ) -> None:
+        """Print what `action` answers for the `chosen` aliases, for `--database`, or else for each database.
 
         If one database fails, the others are still tried, and the command ends with the highest exit code.
         """
         with exit_codes():
-            chosen = aliases_of(options["database"])
-        self.on_these(options, chosen, action)
-
-    def on_these(
-        self, options: Mapping[str, Any], chosen: Sequence[str], action: Callable[[str], Answer]
-    ) -> None:
-        """Do what `on_each()` does, for the given aliases."""
+            chosen = aliases_of(options["database"]) if chosen is None else chosen
         if len(chosen) == 1:
             self.on_one(options, chosen[0], action)
             return
@@ -241,7 +239,6 @@ class DomainCommand(BaseCommand):
 
 
 def aliases_of(given: str | None) -> tuple[str, ...]:
-    """Return the alias that `--database` gives, or else all the databases."""
     return (alias_of(given),) if given else databases.aliases()
 
 
@@ -260,7 +257,6 @@ def alias_of(given: str | None) -> str:
 
 
 def require_alias(alias: str) -> None:
-    """Raise `CommandError` unless `alias` is in Django's DATABASES."""
     if alias not in connections:
         raise CommandError(f"--database must name a key of DATABASES, not {alias!r}", returncode=EXIT_USAGE)
 

@@ -36,7 +36,7 @@ from tenantfair.management.base import (
 from tenantfair.management.output import counted
 from tenantfair.management.values import duration, time_or_age
 from tenantfair.parsing.quantities import DAY
-from tenantfair.runs import TENANTLESS, BulkResult
+from tenantfair.runs import ALL_TENANTS, TENANTLESS, BulkResult
 from tenantfair.runs.actions.selection import databases_with_runs, scope_key_of, select, state_names
 from tenantfair.runs.states import Transition, Word
 from tenantfair.tenants import tenant_text
@@ -48,7 +48,6 @@ _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 
 
 def add_timeout_argument(parser: ArgumentParser) -> None:
-    """Add `--timeout`, the wait for a tenant's running work."""
     parser.add_argument(
         "--timeout",
         type=duration(0, 365 * DAY),
@@ -62,7 +61,6 @@ class ConfirmedCommand(DomainCommand):
     """A command that asks before it changes many runs, and shows its progress."""
 
     def add_shared_arguments(self, parser: ArgumentParser) -> None:
-        """Add `--dry-run`, `--noinput`, `--actor`, `--database` and `--format`."""
         parser.add_argument("--dry-run", action="store_true", help="count only, change nothing")
         parser.add_argument(
             "--noinput", "--no-input", action="store_false", dest="interactive", help="do not ask first"
@@ -143,10 +141,11 @@ class BulkCommand(ConfirmedCommand):
 
     transition: ClassVar[Transition]
     past_tense: ClassVar[str]
+    # The function of `tenantfair.runs` that does the work.
+    operation: ClassVar[Callable[..., BulkResult]]
 
     def act(self, **arguments: Any) -> BulkResult:
-        """Call the function of `tenantfair.runs` that does the work."""
-        raise NotImplementedError
+        return self.operation(**{"tenant_id": ALL_TENANTS, **arguments})
 
     def add_arguments(self, parser: CommandParser) -> None:
         whose = parser.add_mutually_exclusive_group()
@@ -174,7 +173,7 @@ class BulkCommand(ConfirmedCommand):
             if "tenant_id" in filters and not options["database"]:
                 aliases = databases_with_runs(scope_key_of(filters["tenant_id"]))
             self._spell_out(filters, options, aliases)
-            self.on_these(options, aliases, self._prepare(filters, options, aliases))
+            self.on_each(options, self._prepare(filters, options, aliases), aliases)
 
     def _spell_out(self, filters: dict[str, Any], options: Mapping[str, Any], aliases: Sequence[str]) -> None:
         """Replace a task's short name by its path, and say on standard error what is selected."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, is_dataclass
 from datetime import datetime, timedelta
 from typing import Any, Final
 from uuid import UUID
@@ -23,22 +23,19 @@ _ABOUT_TENANTS: Final = ("TENANT", "SOURCE", "MODE", "SCAN BUDGET")
 
 def as_json(value: Any) -> str:
     """Return `value` as indented JSON text, with invisible characters as JSON escapes."""
-    text = json.dumps(value, indent=2, ensure_ascii=False)
+    text = json.dumps(value, indent=2, ensure_ascii=False, default=json_value)
     return "".join(char if char == "\n" or is_visible(char) else json.dumps(char)[1:-1] for char in text)
 
 
-def json_value(value: object) -> object:
-    """Return a time or an id as text, a duration in seconds, and anything else as it is."""
+def json_value(value: Any) -> object:
+    """Return a dataclass as a dict, a time or an id as text, a duration in seconds, and the rest as it is."""
+    if is_dataclass(type(value)):
+        return asdict(value)
     if isinstance(value, timedelta):
         return value.total_seconds()
     if isinstance(value, datetime):
         return value.isoformat()
     return str(value) if isinstance(value, UUID) else value
-
-
-def json_fields(record: Any) -> dict[str, Any]:
-    """Return the fields of a dataclass as JSON values."""
-    return {name: json_value(value) for name, value in asdict(record).items()}
 
 
 def as_table(header: Sequence[str], rows: Sequence[Sequence[object]]) -> str:

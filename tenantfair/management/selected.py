@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from difflib import get_close_matches
 from typing import Any, Final, get_args
 
@@ -60,16 +60,13 @@ def describe(census: Census, filters: Mapping[str, Any], spared: int) -> list[st
         lines.append(f"Selected {counted(words.total())}: {states}. Tasks: {names}.")
     if spared:
         lines.append(f"Spared {counted(spared)} of on_end tasks. To cancel those too, name their --task.")
-    if "waiting" in _given(filters["state"]):
+    state = filters["state"] or ()
+    if "waiting" in ([state] if isinstance(state, str) else state):
         lines.append(
             '"waiting" selects runs that wait for a key, or for a signal without a timeout. Runs that'
             ' wait to start are "due".'
         )
     return lines
-
-
-def _given(state: Iterable[str] | str | None) -> list[str]:
-    return [state] if isinstance(state, str) else list(state or ())
 
 
 def _spelled(word: str) -> str:

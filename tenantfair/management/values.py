@@ -53,8 +53,6 @@ def time_or_age(text: str) -> datetime | timedelta:
 
 
 def integer(low: int | None = None, high: int | None = None) -> Callable[[str], int]:
-    """Return a reader of integers within the given bounds."""
-
     def read(text: str) -> int:
         try:
             number = int(text)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import uuid
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from io import StringIO
 from typing import Any
 
@@ -54,6 +54,12 @@ def test_the_table_shows_scopes_at_work_and_with_overrides_in_ring_order(initial
         ["(tenantless)", "100", "default", "1"],
         ["acme", "3", "override", "0"],
     ]
+
+
+def test_the_json_document_has_the_end_of_a_queues_pause(initialised: None) -> None:
+    end = policy.pause_queue("mail", until=timedelta(hours=1)).queue_pause_ends["mail"]
+
+    assert json.loads(run("--format", "json"))["policy"]["queue_pause_ends"] == {"mail": end.isoformat()}
 
 
 def test_the_json_document_carries_every_field(initialised: None) -> None:

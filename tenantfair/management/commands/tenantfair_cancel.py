@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from tenantfair import runs
 from tenantfair.management.bulk import BulkCommand
 from tenantfair.runs.states import CANCEL
@@ -18,6 +16,4 @@ class Command(BulkCommand):
     )
     transition = CANCEL
     past_tense = "cancelled"
-
-    def act(self, **arguments: Any) -> runs.BulkResult:
-        return runs.cancel_many(**{"tenant_id": runs.ALL_TENANTS, **arguments})
+    operation = staticmethod(runs.cancel_many)

@@ -20,11 +20,11 @@ from tenantfair.management.base import (
     acting,
     add_actor_argument,
     add_common_arguments,
+    add_limit_argument,
     aliases_of,
     checked_alias,
     exit_codes,
     parse_option,
-    row_limit,
     suggestion,
     typed_tenant,
     unknown_tenant_warning,
@@ -33,7 +33,6 @@ from tenantfair.management.output import (
     OPTION_HEADER,
     as_table,
     domain_lines,
-    json_fields,
     option_cells,
     table_of_used,
 )
@@ -103,7 +102,7 @@ class Command(DomainCommand):
                 for row in partitions.filter(max_active__isnull=False)[:limit]
             ],
             "domain": _domain_document(default),
-            "options": [json_fields(entry) for entry in entries],
+            "options": entries,
         }
         return Answer("\n".join([table, *domain_lines(default)]), document)
 
@@ -309,7 +308,7 @@ def _options_row(entry: TenantOptions, defaults: dict[str, dict[str, Any]]) -> l
 
 def _options_answer(entry: TenantOptions, alias: str) -> Answer:
     header, row = (*OVERRIDE_HEADER, *OPTION_HEADER), _options_row(entry, _queue_defaults(alias))
-    return Answer(table_of_used(header, [row], always=header.index("PAUSED") + 1), json_fields(entry))
+    return Answer(table_of_used(header, [row], always=header.index("PAUSED") + 1), asdict(entry))
 
 
 def _domain_document(default: DefaultPolicy) -> dict[str, Any]:
@@ -322,11 +321,10 @@ def _domain_document(default: DefaultPolicy) -> dict[str, Any]:
         "paused_queues",
         "paused_tasks",
         "version",
+        "queue_limits",
+        "queue_pause_ends",
     )
-    return {name: getattr(default, name) for name in names} | {
-        "queue_limits": {name: asdict(limit) for name, limit in default.queue_limits.items()},
-        "queue_pause_ends": {name: end.isoformat() for name, end in default.queue_pause_ends.items()},
-    }
+    return {name: getattr(default, name) for name in names}
 
 
 def _default_document(default: DefaultPolicy) -> dict[str, Any]:
@@ -345,13 +343,10 @@ def _default_answer(default: DefaultPolicy) -> Answer:
 
 
 def _add_actions(parser: CommandParser) -> None:
-    """Add one subcommand for each action."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
 
     listing = actions.add_parser("list", help="the defaults, and every tenant with a cap or another option")
-    listing.add_argument(
-        "--limit", type=row_limit, default=1000, metavar="N", help="at most this many (default: 1000)"
-    )
+    add_limit_argument(listing, 1000, "at most this many")
     add_common_arguments(listing)
 
     change = actions.add_parser(

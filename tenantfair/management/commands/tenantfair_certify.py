@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from hashlib import blake2b
 from typing import Any, Final
 
@@ -16,6 +17,7 @@ from tenantfair.management.base import (
     EXIT_USAGE,
     DomainCommand,
     add_common_arguments,
+    add_limit_argument,
     aliases_of,
     checked_alias,
     exit_codes,
@@ -73,13 +75,7 @@ class Command(DomainCommand):
             help="how often a tenant may be missed in one wait because code of yours locks its"
             " rows (default: 0)",
         )
-        parser.add_argument(
-            "--limit",
-            type=row_limit,
-            default=10,
-            metavar="N",
-            help="show at most so many tenants (default: 10)",
-        )
+        add_limit_argument(parser, 10, "show at most so many tenants")
         parser.add_argument(
             "--anonymous", action="store_true", help="show numbers, new ones each time, instead of tenants"
         )
@@ -117,12 +113,8 @@ class Command(DomainCommand):
 
 def _record(alias: str, options: dict[str, Any]) -> Certificate:
     limits = Limits(seconds=options["seconds"], calls=options["calls"], rows=options["rows"])
-    stop = StopRequests()
-    try:
-        with stop:
-            return certify.certify(alias, limits=limits, failures=options["failures"], stop=stop)
-    finally:
-        stop.close()
+    with closing(StopRequests()) as stop, stop:
+        return certify.certify(alias, limits=limits, failures=options["failures"], stop=stop)
 
 
 def _json_label(scope_key: str) -> str:
@@ -190,7 +182,7 @@ def _describe(violation: Violation, label: Callable[[str], str]) -> str:
 def _document(certificate: Certificate, label: Callable[[str], str], limit: int) -> dict[str, Any]:
     return {
         "database": certificate.database,
-        "started_at": certificate.started_at.isoformat(),
+        "started_at": certificate.started_at,
         "seconds": round(certificate.seconds, 3),
         "ended_by": certificate.ended_by,
         "calls": certificate.calls,

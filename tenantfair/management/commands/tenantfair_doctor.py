@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import asdict
 from functools import partial
 from typing import Any, Final
 
@@ -93,9 +92,9 @@ def _lines(report: Report, changes: list[Change]) -> Iterator[str]:
 def _document(report: Report, changes: list[Change]) -> dict[str, Any]:
     return {
         "database": report.database,
-        "taken_at": None if report.taken_at is None else report.taken_at.isoformat(),
+        "taken_at": report.taken_at,
         "schema_fits": report.fits,
-        "changes": [asdict(change) for change in changes],
+        "changes": changes,
         "findings": [
             {
                 "id": finding.id,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import asdict
 from functools import partial
 from typing import Any
 from uuid import UUID
@@ -25,7 +26,7 @@ from tenantfair.management.base import (
     typed_tenant,
     unknown_tenant_warning,
 )
-from tenantfair.management.output import json_fields
+from tenantfair.management.output import json_value
 from tenantfair.monitoring import pacing
 from tenantfair.runs.reading.searching import ids_ending_in, short_id_in
 from tenantfair.tenants import TENANTLESS_SCOPE
@@ -94,7 +95,7 @@ class Command(DomainCommand):
 
 
 def _answer(explanation: runs.Explanation) -> Answer:
-    values = json_fields(explanation)
+    values = asdict(explanation)
     document = {**values, "sentence": explanation.sentence, "advice": explanation.advice}
     return Answer(f"{explanation}\n\n{_table(values)}", document)
 
@@ -150,4 +151,4 @@ def _table(values: dict[str, Any]) -> str:
         cells["ahead"] = f"{values['ahead']}+"
     rows = [(name.replace("_", " "), cells[name]) for name in _ROWS if cells[name] is not None]
     width = max(len(label) for label, _ in rows)
-    return "\n".join(f"{label:{width}}  {printable(str(value))}" for label, value in rows)
+    return "\n".join(f"{label:{width}}  {printable(str(json_value(value)))}" for label, value in rows)

@@ -17,9 +17,9 @@ from tenantfair.core.display import printable, scope_label
 from tenantfair.db import Database
 from tenantfair.db.dedicated import reading_within
 from tenantfair.management.base import Answer, DomainCommand, add_common_arguments, exit_codes, row_limit
-from tenantfair.management.output import as_table, json_value
+from tenantfair.management.output import as_table
 from tenantfair.management.values import duration
-from tenantfair.monitoring import Count, Problem, Thresholds, Totals, Wait, findings
+from tenantfair.monitoring import Problem, Thresholds, Totals, Wait, findings
 from tenantfair.monitoring.findings.records import DURATIONS, KINDS, RECENT_MINUTES, THRESHOLD_OF
 from tenantfair.parsing.quantities import DAY, HOUR
 
@@ -99,7 +99,8 @@ def _probe(thresholds: Thresholds, kinds: list[str], options: dict[str, Any], al
         everything = findings.find(figures, thresholds, kinds)
         problems = [each for each in everything if not each.is_warning]
         warnings = [each for each in everything if each.is_warning]
-        totals = [*_items(figures.totals), ("retrying", figures.retries.count)]
+        totals = {field.name: getattr(figures.totals, field.name) for field in fields(Totals)}
+        totals["retrying"] = figures.retries.count
         waits = list(figures.worst_waits().values())
     show_tenants = options["show_tenants"]
     document = {
@@ -107,7 +108,7 @@ def _probe(thresholds: Thresholds, kinds: list[str], options: dict[str, Any], al
         "healthy": not problems,
         "problems": [_problem_as_json(problem, show_tenants) for problem in problems],
         "warnings": [_problem_as_json(warning, show_tenants) for warning in warnings],
-        "totals": {name: _total_as_json(value) for name, value in totals},
+        "totals": totals,
         "waits": [_wait_as_json(wait, show_tenants) for wait in waits],
         "all_tenants_measured": figures.is_complete,
     }
@@ -139,16 +140,6 @@ def _given_kinds(given: str | list[str] | None) -> list[str]:
 
 def _or_off(read: Callable[[str], object]) -> Callable[[str], object]:
     return lambda text: None if text.strip().lower() == "off" else read(text)
-
-
-def _items(totals: Totals) -> list[tuple[str, object]]:
-    return [(field.name, getattr(totals, field.name)) for field in fields(totals)]
-
-
-def _total_as_json(value: object) -> object:
-    if isinstance(value, Count):
-        return {"value": value.value, "kind": value.kind}
-    return json_value(value)
 
 
 def _wait_as_json(wait: Wait, show_tenants: bool) -> dict[str, object]:
@@ -185,7 +176,7 @@ def _line(problem: Problem, show_tenants: bool) -> str:
 def _paragraphs(
     problems: list[Problem],
     warnings: list[Problem],
-    totals: list[tuple[str, object]],
+    totals: dict[str, object],
     waits: list[Wait],
     show_tenants: bool,
 ) -> Iterator[str]:
@@ -195,7 +186,7 @@ def _paragraphs(
         ("figure", "value"),
         [
             (name, value.isoformat(timespec="seconds") if isinstance(value, datetime) else value)
-            for name, value in totals
+            for name, value in totals.items()
             if name != "tenants" or get_settings().has_tenants
         ],
     )

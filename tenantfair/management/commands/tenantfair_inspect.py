@@ -17,13 +17,13 @@ from tenantfair.management.base import (
     Answer,
     DomainCommand,
     add_common_arguments,
+    add_limit_argument,
     checked_alias,
     exit_codes,
-    row_limit,
     typed_tenant,
     unknown_tenant_warning,
 )
-from tenantfair.management.output import OPTION_HEADER, domain_lines, json_value, option_cells, table_of_used
+from tenantfair.management.output import OPTION_HEADER, domain_lines, option_cells, table_of_used
 from tenantfair.policy import DefaultPolicy, Inspection
 from tenantfair.policy.boot import read_as_synchronized
 from tenantfair.policy.inspection import COUNT_LIMIT
@@ -44,13 +44,7 @@ class Command(DomainCommand):
         which = parser.add_mutually_exclusive_group()
         which.add_argument("--scope", "--tenant", metavar="TENANT", help="only this tenant, known or not")
         which.add_argument("--tenantless", action="store_true", help="only the runs without a tenant")
-        parser.add_argument(
-            "--limit",
-            type=row_limit,
-            default=100,
-            metavar="N",
-            help="at most this many tenants (default: 100)",
-        )
+        add_limit_argument(parser, 100, "at most this many tenants")
         parser.add_argument("--exact", action="store_true", help="count every due run, however many")
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -73,7 +67,8 @@ class Command(DomainCommand):
         header = (*HEADER, "STOPPING", "OVER CAP", *OPTION_HEADER, "HELD BY", "UNTIL")
         table = table_of_used(header, [_cells(inspection) for inspection in inspections], always=len(HEADER))
         text = "\n".join([_summary(default), *domain_lines(default), table])
-        return Answer(text, _document(default, inspections))
+        scopes = [asdict(each) | {"oldest_due_wait": _seconds(each.oldest_due_wait)} for each in inspections]
+        return Answer(text, {"policy": default, "scopes": scopes})
 
 
 def _summary(default: DefaultPolicy) -> str:
@@ -112,18 +107,3 @@ def _cells(inspection: Inspection) -> list[object]:
         inspection.held_by,
         None if inspection.held_until is None else inspection.held_until.isoformat(timespec="seconds"),
     ]
-
-
-def _document(default: DefaultPolicy, inspections: list[Inspection]) -> dict[str, Any]:
-    return {
-        "policy": {**asdict(default), "updated_at": json_value(default.updated_at)},
-        "scopes": [
-            {
-                **asdict(inspection),
-                "oldest_due_wait": _seconds(inspection.oldest_due_wait),
-                "held_until": json_value(inspection.held_until),
-                "paused_until": json_value(inspection.paused_until),
-            }
-            for inspection in inspections
-        ],
-    }

@@ -27,7 +27,7 @@ from tenantfair.management.base import (
     typed_tenant,
     unknown_tenant_warning,
 )
-from tenantfair.management.output import as_table, json_fields
+from tenantfair.management.output import as_table
 from tenantfair.management.values import integer
 from tenantfair.models import Run
 from tenantfair.policy import placement
@@ -121,14 +121,12 @@ class Command(DomainCommand):
         header = ("RUN", "TENANT", "TASK", "OWNER", "ATTEMPTS", "OVERDUE", "WOULD")
         if len(expired) == selection["limit"] and options["format"] != "json":
             self.warn("There may be more; raise --limit to see them.")
-        return Answer(
-            as_table(header, rows) if rows else "no lease has expired", list(map(json_fields, expired))
-        )
+        return Answer(as_table(header, rows) if rows else "no lease has expired", expired)
 
     def _reap(self, options: Mapping[str, Any], alias: str) -> Answer:
         reap = leases.reap(options["actor"], **self._selection(options, alias))
         facts = {name: getattr(reap, name) for name in ("refused", "reason", "retried", "dead_lettered")}
-        document = {**facts, "actions": list(map(json_fields, reap.actions))}
+        document = {**facts, "actions": reap.actions}
         if reap.reason is not None:
             message = f"refused ({reap.reason}): {_REMEDIES[reap.reason]}"
             return Answer("", document, CommandError(message))

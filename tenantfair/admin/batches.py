@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
-from uuid import UUID
 
 from django.contrib import admin, messages
 from django.db.models import F, Q, QuerySet
@@ -138,12 +137,6 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
     search_help_for_names = gettext_lazy("A tenant's name finds its recent batches.")
     actions = ("cancel_batches", "retry_batches")
 
-    def key_of(self, object_id: str) -> UUID | None:
-        try:
-            return UUID(object_id.strip())
-        except ValueError:
-            return None
-
     def get_queryset(self, request: HttpRequest) -> QuerySet[Batch]:
         batches, access = super().get_queryset(request), Access(self.admin_site, request)
         if access.is_limited:
@@ -199,16 +192,12 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
             context["advice"] = _("You may not retry batches.") if _may_retry(batch) else text
         return super().render_change_form(request, context, *args, **kwargs)
 
-    # Actions
-
     @admin.action(permissions=["cancel"], description=gettext_lazy("Cancel the chosen batches"))
     def cancel_batches(self, request: HttpRequest, queryset: QuerySet[Batch]) -> HttpResponse | None:
-        """Ask for confirmation, then cancel the chosen batches that are open."""
         return self._act(request, list(queryset), _CANCEL)
 
     @admin.action(permissions=["retry"], description=gettext_lazy("Retry the chosen batches"))
     def retry_batches(self, request: HttpRequest, queryset: QuerySet[Batch]) -> HttpResponse | None:
-        """Ask for confirmation, then retry the chosen batches."""
         return self._act(request, list(queryset), _RETRY)
 
     def _act(self, request: HttpRequest, chosen: list[Batch], action: _Action) -> HttpResponse | None:
@@ -257,8 +246,6 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
             self.message_user(request, text, messages.WARNING)
         if not done and not busy:
             self.message_user(request, _("No run was changed."), messages.INFO)
-
-    # Columns and fields
 
     @admin.display(description=gettext_lazy("batch"))
     def short_id(self, obj: Batch) -> SafeString:

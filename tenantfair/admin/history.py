@@ -200,7 +200,6 @@ def _without_hidden_parents(entries: QuerySet[AuditEntry], access: Access) -> Qu
 
 
 def order_of_starts(mode: object) -> str:
-    """Return the policy's `admission_mode` in words."""
     return _("FIFO") if mode == "legacy" else _("fair turns")
 
 
@@ -222,9 +221,7 @@ def _change(entry: AuditEntry, name: str) -> str:
 
 
 def _value(name: str, value: object) -> str:
-    if name == "max_backlog" and value == UNLIMITED:
-        return _("unlimited")
-    if name == "max_active" and value == MAX_CAP:
+    if (name, value) in (("max_backlog", UNLIMITED), ("max_active", MAX_CAP)):
         return _("unlimited")
     if name == "admission_mode":
         return order_of_starts(value)

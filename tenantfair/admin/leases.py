@@ -71,7 +71,6 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
         return queryset.filter(pk__in=access.unhidden_runs.values("pk")) if access.is_limited else queryset
 
     def has_reap_permission(self, request: HttpRequest) -> bool:
-        """Return whether the user may reap the leases that the page shows."""
         return bool(request.user.has_perm("tenantfair.reap_lease"))
 
     def has_gates_permission(self, request: HttpRequest) -> bool:

@@ -15,8 +15,9 @@ from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair import policy
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.databases import current_alias, url_name
+from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import WholeNumberField, cap_field, changes_text, require_option_support
+from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
 from tenantfair.admin.base.pauses import pause_of
 from tenantfair.admin.base.pausing import PauseForm
@@ -164,10 +165,11 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
         form_url: str = "",
         extra_context: dict[str, Any] | None = None,
     ) -> HttpResponse:
+        links = Links(Access(self.admin_site, request))
         context = {
             "subtitle": None,
-            "overview_url": self.link_to(request, Partition, "tenantfair_overview"),
-            "history_url": self.link_to(request, AuditEntry, url_name(AuditEntry, "changelist")),
+            "overview_url": links.named(Partition, "tenantfair_overview"),
+            "history_url": links.page(AuditEntry),
         }
         return super().change_view(request, object_id, form_url, {**context, **(extra_context or {})})
 

@@ -110,11 +110,12 @@ class TaskAdminMixin(BreakdownAdminMixin[Task]):
             )
             for word in WORDS
         ]
+        ended = {"failed": number(group.counts["failed"]), "ended": number(group.ended)}
         outcomes = [
             Tile(
                 _("failure rate"),
                 _rate(group),
-                details=[_("%(failed)s of %(ended)s runs") % _ended(group)],
+                details=[_("%(failed)s of %(ended)s runs") % ended],
                 is_bad=bool(group.failure_rate),
             ),
             Tile(_("mean duration"), _span(group.mean_duration), details=[_("of a run's last attempt")]),
@@ -150,10 +151,6 @@ def _basis(figures: Breakdown) -> list[str]:
         "Failure rates and durations are those of %(number)s finished runs of all tasks, since %(time)s."
     )
     return [text % {"number": number(figures.finished), "time": exact_time(figures.since)}]
-
-
-def _ended(group: Group) -> dict[str, str]:
-    return {"failed": number(group.counts["failed"]), "ended": number(group.ended)}
 
 
 def _rate(group: Group) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final
-from uuid import UUID
 
 from django.contrib import admin, messages
 from django.db.models import Case, F, QuerySet, Value, When
@@ -18,7 +17,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.links import shown_tenant
+from tenantfair.admin.base.links import Links, shown_tenant
 from tenantfair.admin.base.markup import badge, duration, exact_time, link, task_name, time_tag
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed
 from tenantfair.admin.base.tenancy import has_tenants
@@ -49,16 +48,10 @@ class Running:
     """One run that a worker executes, formatted for display."""
 
     worker: WorkerStatus
-    url: str
-    task_path: str
+    link: SafeString
     tenant: str
     since: str
     span: str
-
-    @property
-    def link(self) -> SafeString:
-        """The task's name, linked to the run's page."""
-        return link(task_name(self.task_path), self.url)
 
 
 class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
@@ -102,12 +95,6 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
     def get_fields(self, request: HttpRequest, obj: WorkerStatus | None = None) -> Any:
         return self._visible(request, super().get_fields(request, obj))
 
-    def key_of(self, object_id: str) -> UUID | None:
-        try:
-            return UUID(object_id)
-        except ValueError:
-            return None
-
     def get_queryset(self, request: HttpRequest) -> QuerySet[WorkerStatus]:
         state = Case(
             When(seen_at__lte=Now() - SILENCE_LIMIT, then=Value("dead")),
@@ -147,9 +134,9 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
             for worker in sorted(workers, key=lambda worker: worker.seen_at)
             for run_id in worker.run_ids
         }
+        access = Access(self.admin_site, request)
         runs = (
-            Access(self.admin_site, request)
-            .runs.filter(IS_CLAIMED, run_id__in={run_id for run_id, _name in reporters})
+            access.runs.filter(IS_CLAIMED, run_id__in={run_id for run_id, _name in reporters})
             .order_by("last_attempted_at", "pk")
             .values_list("pk", "run_id", "claimed_by", "task_path", "scope_key", "last_attempted_at", Now())
         )
@@ -157,8 +144,7 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
         return [
             Running(
                 worker=worker,
-                url=self.link_to(request, Run, "tenantfair_run_change", str(pk)),
-                task_path=task_path,
+                link=link(task_name(task_path), Links(access).page(Run, "change", pk)),
                 tenant=shown_tenant(scope_key),
                 since=exact_time(since) if since else "",
                 span=duration(now - since if since else None),

@@ -503,8 +503,8 @@ def test_a_models_pages_work_alone_on_a_site(acme, settings, model):
     open_every_page(acme, [model])
 
 
-def test_subclasses_keep_the_columns_of_the_first_release(acme, settings):
-    run = ("short_id", "standing", "scope", "task", "enqueued", "due_or_finished", "failed_attempts")
+def test_a_subclass_can_list_the_fields_of_a_page_as_columns(acme, settings):
+    run = ("short_id", "standing", "scope", "task", "failed_attempts")
     tenant = ("scope", "cap", "queued", "admitted_ready", "admitted_claimed", "debt", "unfinished")
     tenant += ("oldest_wait", "ring_position", "grants")
     options = {

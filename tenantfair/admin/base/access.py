@@ -99,7 +99,6 @@ class Access:
         return hides_tenants(self._queryset(Run)) or hides_tenants(self._queryset(Partition))
 
     def may_view(self, model: type[Model]) -> bool:
-        """Return whether the site has pages of `model` that the user may view."""
         return self.admin_of(model) is not None
 
     @cached_property

@@ -149,7 +149,6 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
 
 
 def matching(request: HttpRequest, names: Iterable[str]) -> list[str]:
-    """Return the names that contain the request's search term, sorted."""
     term = request.GET.get("q", "").strip().casefold()
     return sorted({name for name in names if term in name.casefold()})
 
@@ -162,7 +161,6 @@ def table(request: HttpRequest, columns: Sequence[tuple[object, str]], rows: Ite
 
 
 def count_cell(count: Count, links: Links, **filters: str) -> SafeString:
-    """Return a count, linked to its runs unless there are none."""
     return link(number(count), links.runs(**filters) if count or not count.is_exact else "")
 
 

@@ -61,7 +61,6 @@ def causes(waits: Iterable[Wait], *, of_queues: bool = False) -> dict[Wait, Safe
 
 
 def stopping_text(inspection: policy.Inspection) -> str:
-    """Return how many slots the tenant's cancelled tasks keep."""
     return _("%s cancelled and yet to stop") % number(inspection.stopping)
 
 

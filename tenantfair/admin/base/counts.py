@@ -39,7 +39,6 @@ def number(count: Count | int) -> str:
 
 
 def less(count: Count, runs: int) -> Count:
-    """Return a count without some of its runs."""
     return Count(max(count.value - runs, 0), count.kind)
 
 

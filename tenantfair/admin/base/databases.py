@@ -13,6 +13,7 @@ from copy import copy
 from functools import cache, partial, wraps
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar, cast
 from urllib.parse import urlencode, urlsplit
+from uuid import UUID
 
 from django.contrib import admin, messages
 from django.contrib.admin import AdminSite
@@ -21,7 +22,7 @@ from django.contrib.admin.utils import quote, unquote
 from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.core.exceptions import BadRequest, ValidationError
 from django.db import Error
-from django.db.models import Model
+from django.db.models import Model, UUIDField
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
 from django.template.response import TemplateResponse
 from django.urls import URLPattern, reverse
@@ -56,7 +57,6 @@ def current_alias() -> str:
 
 
 def has_many_databases() -> bool:
-    """Return whether more than one database is configured."""
     return len(databases.aliases()) > 1
 
 
@@ -81,7 +81,6 @@ def with_database(url: str, alias: str | None = None) -> str:
 
 
 def url_name(model: type[Model], view: str) -> str:
-    """Return the name of the URL pattern of one of a model's admin views."""
     return f"{model._meta.app_label}_{model._meta.model_name}_{view}"
 
 
@@ -205,12 +204,16 @@ class DatabaseAdminMixin(ModelAdmin[M]):
 
     def key_of(self, object_id: str) -> Any:
         """Return the primary key for an object id, or None if the id is malformed."""
+        if isinstance(self.opts.pk, UUIDField):
+            try:
+                return UUID(object_id.strip())
+            except ValueError:
+                return None
         # 18 digits always fit a bigint.
         well_formed = object_id.isascii() and object_id.isdecimal() and len(object_id) <= 18
         return int(object_id) if well_formed else None
 
     def url(self, view: str, *args: str, query: str = "") -> str:
-        """Return the URL of one of this model's admin views."""
         return admin_url(self.admin_site, url_name(self.model, view), *args, query=query)
 
     def history_view(

@@ -32,9 +32,10 @@ class WholeNumberField(forms.IntegerField):
     """
 
     default_error_messages = {"invalid": gettext_lazy("Enter a whole number in digits, such as 8 or 1000.")}
+    input_attrs = {"inputmode": "numeric"}
 
     def __init__(self, **kwargs: Any) -> None:
-        super().__init__(widget=text_input(inputmode="numeric"), **kwargs)
+        super().__init__(widget=text_input(**self.input_attrs), **kwargs)
 
     def to_python(self, value: Any) -> int | None:
         text = "" if value is None else unicodedata.normalize("NFKC", str(value)).strip()
@@ -51,9 +52,7 @@ class WholeNumberField(forms.IntegerField):
 class QuotaField(WholeNumberField):
     """A backlog quota: a whole number, or the word for `UNLIMITED`."""
 
-    def __init__(self, **kwargs: Any) -> None:
-        super().__init__(**kwargs)
-        del self.widget.attrs["inputmode"]
+    input_attrs = {}
 
     def prepare_value(self, value: Any) -> Any:
         return _("unlimited") if value == UNLIMITED else value
@@ -69,10 +68,7 @@ class SecondsField(WholeNumberField):
     default_error_messages = {
         "invalid": gettext_lazy("Enter whole seconds, 1 or more, or a duration such as 15m, 2h or 7d.")
     }
-
-    def __init__(self, **kwargs: Any) -> None:
-        super().__init__(**kwargs)
-        del self.widget.attrs["inputmode"]
+    input_attrs = {}
 
     def to_python(self, value: Any) -> int | None:
         with suppress(ValueError):
@@ -139,7 +135,6 @@ def typed_tenant(text: str) -> str:
 
 
 def cap_field(label: Any, help_text: Any, *, required: bool) -> forms.IntegerField:
-    """Return a field for a cap."""
     return WholeNumberField(
         label=label, help_text=help_text, required=required, min_value=1, max_value=CAP.maximum
     )
@@ -158,7 +153,6 @@ def require_option_support(alias: str) -> None:
 
 
 def value_text(value: object) -> str:
-    """Return an option's value in words."""
     if isinstance(value, bool):
         return _("yes") if value else _("no")
     return _("unlimited") if value == UNLIMITED else printable(str(value or "")) or "-"

@@ -34,14 +34,12 @@ _BEFORE_DOTS: Final = " "
 
 
 def to_object_id(scope_key: str) -> str:
-    """Return the object id of a scope."""
     if scope_key == TENANTLESS_SCOPE:
         return TENANTLESS_ID
     return _BEFORE_DOTS + scope_key if _is_dots(scope_key) else scope_key
 
 
 def quoted_id(scope_key: str) -> str:
-    """Return the object id of a scope, quoted for an admin URL."""
     return str(quote(to_object_id(scope_key)))
 
 
@@ -110,7 +108,6 @@ class Links:
             return ""
 
     def page(self, model: type[Model], view: str = "changelist", *args: object, query: str = "") -> str:
-        """Return the URL of one of a model's views."""
         if model is Partition and not has_tenants():
             return ""
         return self.named(model, url_name(model, view), *args, query=query)
@@ -144,11 +141,9 @@ class Links:
         return ""
 
     def tenant_page(self, scope_key: str) -> str:
-        """Return the URL of a tenant's page."""
         return self.page(Partition, "change", quoted_id(scope_key))
 
     def tenant(self, scope_key: str) -> Any:
-        """Return the tenant's name or id, linked to its page."""
         return shown_tenant(scope_key, link(id_label(scope_key), self.tenant_page(scope_key)))
 
     def tenants_by(self, column: str) -> str:

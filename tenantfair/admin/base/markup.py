@@ -53,7 +53,6 @@ class Tile(NamedTuple):
 
 
 def link(text: object, url: str) -> SafeString:
-    """Return `text` as a link, or as plain text if `url` is empty."""
     return format_html('<a href="{}">{}</a>', url, text) if url else format_html("{}", text)
 
 
@@ -79,12 +78,10 @@ def badge(kind: str, label: object) -> SafeString:
 
 
 def state_badge(word: str) -> SafeString:
-    """Return the badge of a run's state."""
     return badge(word, STATE_LABELS[word])
 
 
 def tenant_cell(scope_key: str) -> SafeString:
-    """Return a scope's id on one line, with the whole id as its title."""
     return format_html('<span class="tenantfair-scope" title="{0}">{0}</span>', id_label(scope_key))
 
 
@@ -94,12 +91,10 @@ def highlight(text: object) -> SafeString:
 
 
 def with_detail(main: object, detail: object) -> SafeString:
-    """Return `main`, followed by a less prominent `detail`."""
     return format_html('{} <span class="tenantfair-detail">{}</span>', main, detail)
 
 
 def time_tag(exact: str, words: str) -> SafeString:
-    """Return a `<time>` element that shows `words`, and the exact time on hover."""
     return format_html('<time datetime="{0}" title="{0}">{1}</time>', exact, words)
 
 
@@ -131,7 +126,6 @@ def code(text: object) -> SafeString:
 
 
 def task_name(path: str) -> SafeString:
-    """Return the last part of a task's path, with the whole path as its title."""
     return format_html('<span title="{}">{}</span>', printable(path), code(short_name(path)))
 
 
@@ -174,6 +168,5 @@ def duration(span: timedelta | None) -> str:
 
 
 def short_id(run_id: UUID) -> SafeString:
-    """Return the last digits of a run's id, with the whole id as their title."""
     end = run_id.hex[-SHORT_ID_DIGITS:]
     return format_html('<code class="tenantfair-code" title="{}">…{}</code>', run_id, end)

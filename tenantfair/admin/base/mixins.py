@@ -10,12 +10,10 @@ from typing import Any, ClassVar, Final, TypeVar
 from django import forms
 from django.contrib import admin, messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
-from django.contrib.admin.models import ADDITION, CHANGE, LogEntry
 from django.contrib.admin.utils import unquote
 from django.contrib.admin.views.main import PAGE_VAR
 from django.contrib.admin.widgets import url_params_from_lookup_dict
 from django.contrib.auth import get_permission_codename
-from django.contrib.contenttypes.models import ContentType
 from django.core import checks
 from django.core.exceptions import PermissionDenied
 from django.db import connections, transaction
@@ -81,7 +79,6 @@ def _tenant_of(row: Model) -> str | None:
 
 
 def require_tables() -> None:
-    """Raise `Http404` on a database where the app has no tables."""
     if not _has_tables():
         raise Http404("tenantfair has no tables on this database, which is not PostgreSQL.")
 
@@ -134,11 +131,6 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
             errors.append(checks.Error(refusal.meaning, refusal.hint, type(self), refusal.id))
         return errors
 
-    @property
-    def urls(self) -> list[Any]:
-        """The URL patterns, each of which refuses a user to whom the page is not open."""
-        return [self._guarded(url) if isinstance(url, URLPattern) else url for url in super().urls]
-
     def _on_its_database(self, pattern: URLPattern) -> URLPattern:
         @wraps(pattern.callback)
         def view(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
@@ -149,9 +141,12 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
                 self.message_user(request, text, messages.WARNING)
                 return HttpResponseRedirect(self.list_url(request))
 
-        return super()._on_its_database(URLPattern(pattern.pattern, view, pattern.default_args, pattern.name))
+        inner = URLPattern(pattern.pattern, view, pattern.default_args, pattern.name)
+        return self._guarded(super()._on_its_database(inner))
 
     def _guarded(self, pattern: URLPattern) -> URLPattern:
+        """Return `pattern` with a view that refuses a user to whom the page is not open."""
+
         @wraps(pattern.callback)
         def view(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
             if self.admin_site.has_permission(request) and not self._is_open(request):
@@ -316,10 +311,6 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
             raise PermissionDenied
         return HttpResponseRedirect(url)
 
-    def link_to(self, request: HttpRequest, model: type[Model], name: str, *args: str) -> str:
-        """Return the URL of another model's page; empty if the site lacks it or the user may not view it."""
-        return Links(Access(self.admin_site, request)).named(model, name, *args)
-
     def warn_with_near_matches(self, request: HttpRequest, text: str, tenant_id: str) -> None:
         """Warn with `text`, and suggest the visible tenants whose ids are similar to `tenant_id`."""
         if partitions := Access(self.admin_site, request).admin_of(Partition):
@@ -329,19 +320,6 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
             if ids := [_suggestion(key) for key in near if key in visible]:
                 text += " " + _("Did you mean %s?") % get_text_list([*ids])
         self.message_user(request, text, messages.WARNING)
-
-    def log(
-        self, request: HttpRequest, obj: M, message: str, *, object_id: str, label: str, added: bool = False
-    ) -> LogEntry:
-        """Write one line to the admin's log. Its text is stored, so it is not translated."""
-        return LogEntry.objects.create(
-            user_id=str(request.user.pk),
-            content_type_id=ContentType.objects.get_for_model(obj, for_concrete_model=False).pk,
-            object_id=object_id,
-            object_repr=label[:200],
-            action_flag=ADDITION if added else CHANGE,
-            change_message=message,
-        )
 
 
 class ReadOnlyAdminMixin(BoundedAdminMixin[M]):

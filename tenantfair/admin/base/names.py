@@ -53,7 +53,7 @@ def with_names(site: AdminSite, request: HttpRequest, respond: Callable[[], Http
     if model is None or not site.has_permission(request):
         return respond()
     rows = TenantRows(*model, site, request)
-    names = _Names(rows) if rows.is_viewable else None
+    names = _Names(rows) if rows.page.has_view_or_change_permission(request) else None
     with _using(names):
         response = respond()
     if isinstance(response, SimpleTemplateResponse) and not response.is_rendered:

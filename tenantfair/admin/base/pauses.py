@@ -70,7 +70,6 @@ def _origin(scope_key: str | None, is_wanted: bool) -> Origin | None:
 
 
 def pause_text(is_paused: bool, until: datetime | None = None) -> str:
-    """Return the state of a pause in words."""
     if is_paused and until:
         return _("paused until %s") % exact_time(until)
     return _("paused") if is_paused else _("not paused")
@@ -102,7 +101,6 @@ def with_end(origin: str, until: datetime | None, count: int = 1) -> str:
 
 
 def all_paused() -> str:
-    """Return the sentence for the pause of a whole database."""
     return _("All tenants are paused: no run starts.") if has_tenants() else _("All runs are paused.")
 
 

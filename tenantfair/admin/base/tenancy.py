@@ -25,7 +25,6 @@ _NAMES: Final = ("scope", "tenant", "tenant_link")
 
 
 def has_tenants() -> bool:
-    """Return whether the project has tenants."""
     return get_settings().has_tenants
 
 

@@ -50,14 +50,8 @@ class TenantRows:
         )
 
     @cached_property
-    def is_viewable(self) -> bool:
-        """Whether the user may view the model."""
-        return self.page.has_view_or_change_permission(self.request)
-
-    @cached_property
     def is_searchable(self) -> bool:
-        """Whether the user may search the model."""
-        return self.is_viewable and bool(self.page.get_search_fields(self.request))
+        return bool(self.page.get_search_fields(self.request))
 
     def with_ids(self, scope_keys: Iterable[str]) -> dict[str, Name | None]:
         """Return the names of the rows that have these tenant ids."""

@@ -6,15 +6,17 @@ has no button to run an action.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from django import forms
 from django.apps import apps
 from django.contrib import admin
 from django.utils.module_loading import import_string
 
+T = TypeVar("T")
 
-def _themed(in_unfold: str, default: type[Any]) -> type[Any]:
+
+def _themed(in_unfold: str, default: type[T]) -> type[T]:
     return import_string(in_unfold) if apps.is_installed("unfold") else default
 
 
@@ -31,24 +33,16 @@ STYLE_SHEETS: Final = [
 
 
 def text_input(**attrs: str) -> forms.Widget:
-    """Return a text input in the theme's style."""
-    widget: forms.Widget = _themed("unfold.widgets.UnfoldAdminTextInputWidget", forms.TextInput)(attrs)
-    return widget
+    return _themed("unfold.widgets.UnfoldAdminTextInputWidget", forms.TextInput)(attrs)
 
 
 def text_area(**attrs: str) -> forms.Widget:
-    """Return a text area in the theme's style."""
-    widget: forms.Widget = _themed("unfold.widgets.UnfoldAdminTextareaWidget", forms.Textarea)(attrs)
-    return widget
+    return _themed("unfold.widgets.UnfoldAdminTextareaWidget", forms.Textarea)(attrs)
 
 
 def checkbox() -> forms.Widget:
-    """Return a checkbox in the theme's style."""
-    widget: forms.Widget = _themed("unfold.widgets.UnfoldBooleanWidget", forms.CheckboxInput)()
-    return widget
+    return _themed("unfold.widgets.UnfoldBooleanWidget", forms.CheckboxInput)()
 
 
 def dropdown() -> forms.Widget:
-    """Return a drop-down list in the theme's style."""
-    widget: forms.Widget = _themed("unfold.widgets.UnfoldAdminSelectWidget", forms.Select)()
-    return widget
+    return _themed("unfold.widgets.UnfoldAdminSelectWidget", forms.Select)()

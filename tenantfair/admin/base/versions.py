@@ -31,7 +31,6 @@ def version_of(*values: object) -> int:
 
 
 def version_field() -> forms.IntegerField:
-    """Return the hidden field in which a form carries the version."""
     return forms.IntegerField(widget=forms.HiddenInput, min_value=0, max_value=MAX_VERSION)
 
 

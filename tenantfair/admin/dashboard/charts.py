@@ -57,8 +57,6 @@ class Tick(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Plot:
-    """The bars and the ticks of both axes."""
-
     bars: list[Bar]
     x_ticks: list[Tick]
     y_ticks: list[Tick]
@@ -248,7 +246,7 @@ def _plot(
     x_ticks = [
         Tick(f"{n * width:.2f}%", _clock_time(column.at))
         for n, column in enumerate(columns)
-        if _minute_of_day(column.at) % _MINUTES_PER_TICK[period] < _minutes_per_column(columns)
+        if _minute_of_day(column.at) % _MINUTES_PER_TICK[period] < BUCKETS[period][0] / 60
     ]
     y_ticks = [Tick(f"{HEIGHT - n * HEIGHT / 2:g}", label(n * step)) for n in range(3)]
     return Plot(bars, x_ticks, y_ticks)
@@ -265,7 +263,3 @@ def _local(at: datetime) -> datetime:
 
 def _minute_of_day(at: datetime) -> int:
     return _local(at).hour * 60 + _local(at).minute
-
-
-def _minutes_per_column(columns: Sequence[Column]) -> float:
-    return (columns[1].at - columns[0].at).total_seconds() / 60 if len(columns) > 1 else 1

@@ -77,7 +77,6 @@ def policy_alerts(links: Links) -> list[Alert]:
 
 
 def _domain_tiles(figures: Figures, links: Links, *, may_drain: bool) -> list[Tile]:
-    """Return the totals of the whole domain."""
     totals = figures.totals
     poisoned = link(_("%s poisoned") % number(totals.poisoned), links.runs(state="poisoned"))
     # How many are busy is not said here: workers report that later than their runs show it.

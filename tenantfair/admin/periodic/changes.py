@@ -13,12 +13,12 @@ from tenantfair.admin.base.access import record
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import value_text
 from tenantfair.admin.base.versions import VERSION_FIELD, require_unchanged, version_field, version_of
+from tenantfair.admin.periodic.forms import PAYLOAD
 from tenantfair.db import Database
 from tenantfair.models import PeriodicTask
 
-_PAYLOAD: Final = ("args", "kwargs")
 _SCHEDULE: Final = ("cron", "every", "timezone", "missed", "enabled")
-EDITED: Final = ("tenant", "name", "task", *_PAYLOAD, *_SCHEDULE)
+EDITED: Final = ("tenant", "name", "task", *PAYLOAD, *_SCHEDULE)
 
 
 def version(row: PeriodicTask) -> int:
@@ -75,7 +75,7 @@ def guarded(form: Any) -> Any:
 
 def _text(row: PeriodicTask, name: str) -> str:
     value = getattr(row, name)
-    return value_text(repr(value) if name in _PAYLOAD else value)
+    return value_text(repr(value) if name in PAYLOAD else value)
 
 
 def _differing(one: PeriodicTask, other: PeriodicTask) -> list[str]:
@@ -94,11 +94,11 @@ def record_change(before: PeriodicTask | None, after: PeriodicTask | None) -> No
         record_change(None, after)
         return
     values = [
-        {name: getattr(each, name) for name in names if name not in _PAYLOAD} if each else {}
+        {name: getattr(each, name) for name in names if name not in PAYLOAD} if each else {}
         for each in (before, after)
     ]
     facts: dict[str, Any] = {"periodic_task": row.name, "task": row.task}
-    if any(name in _PAYLOAD for name in names):
+    if any(name in PAYLOAD for name in names):
         facts["new_arguments"] = True
     action = "change" if before and after else "add" if after else "delete"
     record(f"{action}_periodic_task", row.tenant, before=values[0], after=facts | values[1])

@@ -408,7 +408,6 @@ class PeriodicTaskAdmin(PeriodicTaskAdminMixin, ThemedModelAdmin):
 
 
 def _entry(entry: Status, links: Links, run_url: str) -> dict[str, Any]:
-    """Return an entry of the settings as a row of its table."""
     schedule = entry.schedule
     cells = [
         (_("task"), _task(entry, links)),

@@ -12,7 +12,7 @@ from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.formats import number_format
 from django.utils.functional import Promise
-from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
+from django.utils.translation import gettext_lazy, ngettext_lazy
 
 from tenantfair import policy, runs
 from tenantfair.admin.base import names
@@ -32,6 +32,24 @@ from tenantfair.runs.actions import single
 RUNS_PER_REQUEST: Final = 50_000
 # How many runs a confirmation names that share a worker with a cancelled one.
 _MOST_NEIGHBOURS: Final = 20
+_LEFT_ALONE: Final = {
+    "busy": ngettext_lazy(
+        "%d run is held by another session at this moment and was left alone. Try again.",
+        "%d runs are held by another session at this moment and were left alone. Try again.",
+    ),
+    "taken": ngettext_lazy(
+        "%d run was left alone: an unfinished run has its unique key.",
+        "%d runs were left alone: unfinished runs have their unique keys.",
+    ),
+    "held": ngettext_lazy(
+        "%d run was left alone: its task is paused.",
+        "%d runs were left alone: their task is paused.",
+    ),
+    "unfit": ngettext_lazy(
+        "%d run was left alone: its state does not allow it.",
+        "%d runs were left alone: their state does not allow it.",
+    ),
+}
 
 
 class RunActionsMixin(ReadOnlyAdminMixin[M]):
@@ -175,47 +193,14 @@ def neighbours(
 
 
 def report(
-    page: BoundedAdminMixin[Any],
-    request: HttpRequest,
-    action: RunAction,
-    *,
-    done: int = 0,
-    busy: int = 0,
-    taken: int = 0,
-    unfit: int = 0,
-    held: int = 0,
+    page: BoundedAdminMixin[Any], request: HttpRequest, action: RunAction, *, done: int = 0, **left_alone: int
 ) -> None:
-    """Tell the user how many runs were changed, and why others were not."""
+    """Tell the user how many runs were changed, and by the keys of `_LEFT_ALONE` why others were not."""
     if done:
         page.message_user(request, _with_number(action.done, done), messages.SUCCESS)
-    if busy:
-        text = ngettext(
-            "%d run is held by another session at this moment and was left alone. Try again.",
-            "%d runs are held by another session at this moment and were left alone. Try again.",
-            busy,
-        )
-        page.message_user(request, text % busy, messages.WARNING)
-    if taken:
-        text = ngettext(
-            "%d run was left alone: an unfinished run has its unique key.",
-            "%d runs were left alone: unfinished runs have their unique keys.",
-            taken,
-        )
-        page.message_user(request, text % taken, messages.WARNING)
-    if held:
-        text = ngettext(
-            "%d run was left alone: its task is paused.",
-            "%d runs were left alone: their task is paused.",
-            held,
-        )
-        page.message_user(request, text % held, messages.WARNING)
-    if unfit:
-        text = ngettext(
-            "%d run was left alone: its state does not allow it.",
-            "%d runs were left alone: their state does not allow it.",
-            unfit,
-        )
-        page.message_user(request, text % unfit, messages.WARNING)
+    for why, text in _LEFT_ALONE.items():
+        if count := left_alone.get(why):
+            page.message_user(request, text % count, messages.WARNING)
 
 
 def _with_number(text: Promise, number: int) -> str:

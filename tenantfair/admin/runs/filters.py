@@ -122,7 +122,6 @@ class RunFilters:
 
     @property
     def states(self) -> tuple[str, ...]:
-        """The states that match."""
         return states_named(self.state) if self.state else tuple(SLICES)
 
     def searching(self, runs: QuerySet[Run], *, in_payload: bool) -> Self:
@@ -228,12 +227,9 @@ def _batch_id(given: str) -> UUID | None:
 
 
 def _moment(query: QueryDict, name: str) -> datetime | None:
-    given = _text(query, name)
-    return _parse_moment(given) if given else None
-
-
-def _parse_moment(text: str) -> datetime:
     """Read an ISO 8601 date or time; without an offset it is in the reader's time zone."""
+    if not (text := _text(query, name)):
+        return None
     try:
         when = datetime.fromisoformat(text)
         when = when if timezone.is_aware(when) else timezone.make_aware(when)
@@ -307,8 +303,6 @@ class StateFilter(_Filter):
 
 
 class TimeFilter(_Filter):
-    """The last hour, the last day, or a range."""
-
     title = gettext_lazy("time")
     parameter_name = PERIOD
     replaces = (SINCE, UNTIL)
@@ -320,8 +314,7 @@ class TimeFilter(_Filter):
     def ends(self) -> Iterator[tuple[str, Any, str]]:
         """Yield the name, label and local time of each end of the range."""
         for name, label in ((SINCE, gettext_lazy("From")), (UNTIL, gettext_lazy("To"))):
-            given = self.query.get(name, "").strip()
-            when = _parse_moment(given) if given else None
+            when = _moment(self.query, name)
             local = timezone.make_naive(when) if when and timezone.is_aware(when) else when
             yield name, label, local.isoformat(timespec="seconds") if local else ""
 
@@ -335,7 +328,6 @@ class _TextFilter(_Filter):
 
     @property
     def typed(self) -> str:
-        """The value of the text field."""
         return self.query.get(self.parameter_name, "")
 
     def values(self, changelist: Any) -> list[str]:
@@ -348,15 +340,12 @@ class _TextFilter(_Filter):
 
 
 class ScopeFilter(_TextFilter):
-    """One tenant."""
-
     title = gettext_lazy("tenant")
     parameter_name = SCOPE
     attribute = "scope_key"
 
     @property
     def input_name(self) -> str:
-        """The name of the text field."""
         return TENANT if names.is_searchable() else SCOPE
 
     @property
@@ -373,8 +362,6 @@ class ScopeFilter(_TextFilter):
 
 
 class TaskFilter(_TextFilter):
-    """One task."""
-
     title = gettext_lazy("task")
     parameter_name = TASK
     attribute = "task_path"
@@ -385,8 +372,6 @@ class TaskFilter(_TextFilter):
 
 
 class ErrorFilter(_TextFilter):
-    """One class of the last error."""
-
     title = gettext_lazy("last error")
     parameter_name = ERROR
     attribute = "error_class"
@@ -394,8 +379,6 @@ class ErrorFilter(_TextFilter):
 
 
 class QueueFilter(_TextFilter):
-    """One queue."""
-
     title = gettext_lazy("queue")
     parameter_name = QUEUE
     attribute = "queue_name"

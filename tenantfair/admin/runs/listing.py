@@ -118,7 +118,6 @@ class Selection:
 
 
 def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
-    """Return the runs of `queryset` that match the filters."""
     conditions = filters.conditions()
     if not conditions or filters.run_id:
         return Selection(rows=queryset.filter(*conditions.values()), continues_by="id")
@@ -136,7 +135,8 @@ def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
             due += _behind_flood(queryset, filters)
             found = _scan(queryset, due, filters, F("wake_at").asc(), _NEXT_FIRST)
         return found
-    if state == UNSUCCESSFUL or (state in {"failed", "poisoned"} and _needs_failure_index(filters)):
+    needs_failure_index = filters.task or filters.since or filters.until
+    if state == UNSUCCESSFUL or (state in {"failed", "poisoned"} and needs_failure_index):
         failed = _failures(queryset, filters)
         note = _("The latest failure first.")
         return _scan(queryset, failed, filters, FAILED_AT.desc(), note, continues_by="time")
@@ -191,10 +191,6 @@ def _failures(queryset: QuerySet[Run], filters: RunFilters) -> list[QuerySet[Run
     """Return the sources of failed runs. The index by task can find only a whole path."""
     paths = [""] if is_short(filters.task) or filters.scope_key is not None else task_paths(filters.task)
     return [failed_runs(queryset, replace(filters, task=path)) for path in paths]
-
-
-def _needs_failure_index(filters: RunFilters) -> bool:
-    return bool(filters.task or filters.since or filters.until)
 
 
 def _of_any_state(queryset: QuerySet[Run], filters: RunFilters) -> Selection:

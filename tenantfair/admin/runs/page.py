@@ -164,17 +164,14 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
 
     @admin.action(permissions=["cancel"], description=gettext_lazy("Cancel the chosen runs"))
     def cancel_runs(self, request: HttpRequest, queryset: QuerySet[Run]) -> HttpResponse | None:
-        """Ask for confirmation, then cancel the chosen runs that have not finished."""
         return act_on_chosen(self, request, queryset, CANCEL)
 
     @admin.action(permissions=["retry"], description=gettext_lazy("Retry the chosen runs"))
     def retry_runs(self, request: HttpRequest, queryset: QuerySet[Run]) -> HttpResponse | None:
-        """Ask for confirmation, then retry the chosen runs that are poisoned or have failed."""
         return act_on_chosen(self, request, queryset, RETRY)
 
     @admin.action(permissions=["retry"], description=gettext_lazy("Run the chosen runs now"))
     def run_now(self, request: HttpRequest, queryset: QuerySet[Run]) -> HttpResponse | None:
-        """Ask for confirmation, then make the chosen runs due that are scheduled for later."""
         return act_on_chosen(self, request, queryset, RUN_NOW)
 
     # Columns
@@ -218,14 +215,6 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
     def arguments(self, obj: Run) -> SafeString | None:
         text = excerpt(obj)
         return format_html('<span title="{}">{}</span>', text, code(text)) if text else None
-
-    @admin.display(description=gettext_lazy("enqueued"))
-    def enqueued(self, obj: Run) -> SafeString:
-        return moment(obj.enqueued_at)
-
-    @admin.display(description=gettext_lazy("due or finished"))
-    def due_or_finished(self, obj: Run) -> SafeString:
-        return moment(obj.wake_at or obj.finished_at)
 
     @admin.display(description=gettext_lazy("failures"))
     def failed_attempts(self, obj: Run) -> int:

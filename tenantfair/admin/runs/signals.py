@@ -26,8 +26,6 @@ _PERMISSION = "tenantfair.signal_run"
 
 
 class SignalForm(forms.Form):
-    """A signal's payload, as JSON."""
-
     payload = forms.CharField(
         label=gettext_lazy("Payload"),
         help_text=gettext_lazy('JSON, such as {"approved": true} or "text". Leave it empty to send null.'),

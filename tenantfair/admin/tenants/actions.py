@@ -36,7 +36,6 @@ TenantAdmin = BoundedAdminMixin[Partition]
 
 
 def tenant_url(page: TenantAdmin, scope_key: str) -> str:
-    """Return the URL of a tenant's page."""
     return page.url("change", quoted_id(scope_key))
 
 

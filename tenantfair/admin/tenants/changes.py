@@ -31,7 +31,6 @@ from tenantfair.admin.tenants.forms import (
     has_hidden_members,
     override_text,
     require_initialized,
-    to_tenant,
 )
 from tenantfair.admin.tenants.listing import attach_inspections, inspection_of
 from tenantfair.exceptions import StaleVersion, TenantMoved
@@ -178,7 +177,7 @@ class ResetCap(_Change):
         return override_text(tenant.max_active)
 
     def write(self, tenant: Partition, shown: int | None) -> str:
-        tenant_id, before = to_tenant(tenant.scope_key), tenant.max_active
+        tenant_id, before = tenant.scope_key or None, tenant.max_active
         if (cap := self.form.cleaned_data.get("cap")) == before:
             return "unchanged"
         require_unchanged(

@@ -7,6 +7,7 @@ from typing import Final
 from django.contrib import admin
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.forms import CheckboxInput
+from django.utils.formats import localize
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
@@ -28,10 +29,9 @@ from tenantfair.admin.base.markup import (
 )
 from tenantfair.admin.base.pauses import pause_text
 from tenantfair.admin.base.versions import row_version
-from tenantfair.admin.tenants.listing import backlog_of, inspection_of, load_of, queued_text
+from tenantfair.admin.tenants.listing import backlog_of, inspection_of, load_of
 from tenantfair.core.display import printable
 from tenantfair.models import Partition
-from tenantfair.monitoring import Count
 from tenantfair.monitoring.retries import NONE_APART
 from tenantfair.policy import Inspection
 
@@ -94,7 +94,9 @@ class TenantColumnsMixin:
     @admin.display(description=gettext_lazy("running"), ordering="pk")
     def running(self, obj: Partition) -> SafeString:
         inspection = inspection_of(obj)
-        count = _linked(obj, inspection.admitted_claimed, "running")
+        running, links = inspection.admitted_claimed, vars(obj).get("links")
+        url = links.runs(tenant=obj.scope_key, state="running") if links and running else ""
+        count = link(number(running), url)
         if not inspection.debt:
             return count
         return format_html("{} {}", count, highlight(_("over the cap")))
@@ -122,7 +124,8 @@ class TenantColumnsMixin:
 
     @admin.display(description=gettext_lazy("due, without a slot"))
     def queued(self, obj: Partition) -> str:
-        return queued_text(inspection_of(obj))
+        inspection = inspection_of(obj)
+        return localize(inspection.queued) + ("" if inspection.queued_is_exact else "+")
 
     @admin.display(description=gettext_lazy("due, with a slot"))
     def admitted_ready(self, obj: Partition) -> int:
@@ -190,10 +193,3 @@ def _queue_rate(queue: str, inspection: Inspection) -> str:
         "queue": printable(queue),
         **inspection.queue_rates[queue],
     }
-
-
-def _linked(tenant: Partition, count: Count | int, state: str) -> SafeString:
-    """Return a count, linked to the runs that it counts if the tenant is in a list."""
-    links = vars(tenant).get("links")
-    url = links.runs(tenant=tenant.scope_key, state=state) if links and count else ""
-    return link(number(count), url)

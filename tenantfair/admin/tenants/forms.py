@@ -43,13 +43,7 @@ else:
 SINGLE_OPTIONS: Final = [option for option in CONFIGURABLE if option.name not in NAMES]
 
 
-def to_tenant(scope_key: str) -> str | None:
-    """Return the tenant id that `tenantfair.policy` takes for a scope."""
-    return None if scope_key == TENANTLESS_SCOPE else scope_key
-
-
 def override_text(cap: int | None) -> str:
-    """Return an override in words."""
     return _("the default") if cap is None else str(cap)
 
 
@@ -122,7 +116,6 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
 
     @property
     def changed_options(self) -> list[str]:
-        """The names of the scheduling options that the user has changed."""
         names = [*(option.name for option in SINGLE_OPTIONS), *self._in_queues]
         return [name for name in names if name in self.changed_data]
 
@@ -179,7 +172,7 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         for option in {field.option for name, field in self._in_queues.items() if name in self.changed_data}:
             changes[option] = overrides(option, self._in_queues, self.cleaned_data)
         if changes:
-            tenant = to_tenant(self.instance.scope_key)
+            tenant = self.instance.scope_key or None
             written = policy.configure(tenant, expected_version=version, using=current_alias(), **changes)
             version = written.version
         return self.switch.apply(self.pause, version) if self.switch else version

@@ -10,7 +10,6 @@ from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import ORDER_VAR
 from django.db.models import QuerySet
 from django.http import HttpRequest
-from django.utils.formats import localize
 from django.utils.translation import gettext_lazy
 
 from tenantfair import monitoring, policy
@@ -42,7 +41,6 @@ def attach_inspections(partitions: Iterable[Partition]) -> None:
 
 
 def inspection_of(partition: Partition) -> Inspection:
-    """Return what `attach_inspections` gave this partition."""
     inspection: Inspection = vars(partition)["inspection"]
     return inspection
 
@@ -72,11 +70,6 @@ def load_of(partition: Partition) -> TenantLoad | None:
 def backlog_of(inspection: Inspection) -> Count:
     """Return the number of runs that are due and have not started."""
     return bounded_count(inspection.queued + inspection.admitted_ready, is_exact=inspection.queued_is_exact)
-
-
-def queued_text(inspection: Inspection) -> str:
-    """Return the number of queued runs, with a plus sign where it is a lower bound."""
-    return localize(inspection.queued) + ("" if inspection.queued_is_exact else "+")
 
 
 def full_scopes() -> dict[str, bool]:
@@ -161,8 +154,6 @@ class LoadFilter(admin.SimpleListFilter):
 
 
 class CapFilter(admin.SimpleListFilter):
-    """Filters tenants by whether they have a cap override."""
-
     title = gettext_lazy("cap")
     parameter_name = "cap"
 

@@ -6,9 +6,10 @@ import json
 from typing import Any
 
 from django.contrib import messages
-from django.contrib.admin.models import LogEntry
+from django.contrib.admin.models import ADDITION, CHANGE, LogEntry
 from django.contrib.admin.options import IS_POPUP_VAR
 from django.contrib.admin.templatetags.admin_urls import add_preserved_filters
+from django.contrib.contenttypes.models import ContentType
 from django.core.exceptions import PermissionDenied
 from django.db import transaction
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
@@ -24,7 +25,7 @@ from tenantfair.admin.base.links import to_object_id
 from tenantfair.admin.base.markup import id_label, scope_label
 from tenantfair.admin.base.mixins import BoundedAdminMixin, CompareAndSetMixin
 from tenantfair.admin.tenants.actions import tenant_url
-from tenantfair.admin.tenants.forms import change_text, override_text, to_tenant
+from tenantfair.admin.tenants.forms import change_text, override_text
 from tenantfair.admin.tenants.listing import attach_inspections, inspection_of
 from tenantfair.core.display import printable, quoted
 from tenantfair.models import Partition
@@ -37,7 +38,7 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
 
     def save_model(self, request: HttpRequest, obj: Partition, form: Any, change: bool) -> None:
         """Write the changes through `tenantfair.policy`, never by saving the row."""
-        tenant, cap = to_tenant(obj.scope_key), form.cleaned_data["max_active"]
+        tenant, cap = obj.scope_key or None, form.cleaned_data["max_active"]
         version = form.cleaned_data["expected_version"]
         parent = form.cleaned_data["parent"] if change and "parent" in form.changed_options else None
         using = current_alias()
@@ -82,17 +83,10 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
             labels = {"tenant": scope_label(found.scope_key), "queue": printable(queue)}
             self.message_user(request, text % (counts | labels), messages.WARNING)
 
-    def warn_of_unknown_tenant(self, request: HttpRequest, scope_key: str) -> None:
-        """Warn if no run has named the tenant, and suggest similar ones that this user may see."""
-        if not scope_key or is_known(scope_key, using=current_alias()):
-            return
-        text = _("No run has named the tenant %s, so this override limits nothing yet.")
-        self.warn_with_near_matches(request, text % (names.named(scope_key) or quoted(scope_key)), scope_key)
-
     def construct_change_message(
         self, request: HttpRequest, form: Any, formsets: Any, add: bool = False
     ) -> Any:
-        """Return the line for the log: every changed value before and after, and the version."""
+        """Return the untranslated line for the log: every changed value before and after, and the version."""
         if add:
             return change_text(None, form.instance)
         changes = [
@@ -106,22 +100,17 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         return f"{', '.join(changes)} (version {version})" if changes else "No change."
 
     def log_addition(self, request: HttpRequest, obj: Partition, message: Any) -> LogEntry:
-        return self.log_scope(request, obj, message, added=True)
+        return _log(request, obj, message, ADDITION)
 
     def log_change(self, request: HttpRequest, obj: Partition, message: Any) -> LogEntry:
-        return self.log_scope(request, obj, message)
-
-    def log_scope(
-        self, request: HttpRequest, obj: Partition, message: str, *, added: bool = False
-    ) -> LogEntry:
-        """Log under the scope's object id, which is what Django's history page looks up."""
-        object_id, label = to_object_id(obj.scope_key), id_label(obj.scope_key)
-        return self.log(request, obj, message, object_id=object_id, label=label, added=added)
+        return _log(request, obj, message, CHANGE)
 
     def response_add(
         self, request: HttpRequest, obj: Partition, post_url_continue: str | None = None
     ) -> HttpResponse:
-        self.warn_of_unknown_tenant(request, obj.scope_key)
+        if (key := obj.scope_key) and not is_known(key, using=current_alias()):
+            text = _("No run has named the tenant %s, so this override limits nothing yet.")
+            self.warn_with_near_matches(request, text % (names.named(key) or quoted(key)), key)
         if IS_POPUP_VAR in request.POST:
             return self._close_popup(request, obj)
         if "_addanother" in request.POST:
@@ -164,3 +153,15 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         else:
             self.message_user(request, _("Nothing was changed."), messages.INFO)
         self.warn_of_debt(request, inspection_of(obj))
+
+
+def _log(request: HttpRequest, tenant: Partition, message: str, action_flag: int) -> LogEntry:
+    """Log under the scope's object id, which is what Django's history page looks up."""
+    return LogEntry.objects.create(
+        user_id=str(request.user.pk),
+        content_type_id=ContentType.objects.get_for_model(tenant, for_concrete_model=False).pk,
+        object_id=to_object_id(tenant.scope_key),
+        object_repr=id_label(tenant.scope_key)[:200],
+        action_flag=action_flag,
+        change_message=message,
+    )

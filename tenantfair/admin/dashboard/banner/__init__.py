@@ -15,7 +15,15 @@ from tenantfair.admin.dashboard.banner.alert import (
     Alert,
 )
 from tenantfair.monitoring import Figures, Problem, findings
-from tenantfair.monitoring.findings.records import Kind
+from tenantfair.monitoring.findings.records import KINDS, Kind
+
+# Each kind that the default thresholds can give has a function of its name in one of these modules.
+_WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
+    kind: getattr(module, kind)
+    for module in (pauses, periodic, runs, workers)
+    for kind in KINDS
+    if hasattr(module, kind)
+}
 
 
 def alerts(figures: Figures, links: Links) -> list[Alert]:
@@ -40,39 +48,3 @@ def _one_for_each_cause(found: list[Problem]) -> list[Problem]:
     """Keep only the gravest of the findings that one lock or the standby causes."""
     gravest = {each.lock_holder: each for each in reversed(found) if each.waits_for}
     return [each for each in found if not each.waits_for or each is gravest[each.lock_holder]]
-
-
-# Each kind that the default thresholds can give.
-_WORDS: Final[Mapping[Kind, Callable[[Problem, Links], Alert]]] = {
-    "no_worker": workers.no_worker,
-    "queue_unserved": workers.queue_unserved,
-    "stalled": workers.stalled,
-    "queue_late": workers.queue_late,
-    "expired_leases": workers.expired_leases,
-    "failures_rising": runs.failures_rising,
-    "runs_failing": runs.runs_failing,
-    "runs_poisoned": runs.runs_poisoned,
-    "task_not_runnable": runs.task_not_runnable,
-    "retry_loop": runs.retry_loop,
-    "schedule_not_firing": periodic.schedule_not_firing,
-    "schedule_failing": periodic.schedule_failing,
-    "domain_paused": pauses.domain_paused,
-    "queues_paused": pauses.queues_paused,
-    "tasks_paused": pauses.tasks_paused,
-    "tenants_paused": pauses.tenants_paused,
-    "slow_run": runs.slow_run,
-    "workers_behind": workers.workers_behind,
-    "long_at_cap": runs.long_at_cap,
-    "runs_snoozing": runs.runs_snoozing,
-    "runs_expired": runs.runs_expired,
-    "quota_full": runs.quota_full,
-    "old_batch": runs.old_batch,
-    "connections_scarce": workers.connections_scarce,
-    "old_snapshot": workers.old_snapshot,
-    "listener_down": workers.listener_down,
-    "workers_retiring": workers.workers_retiring,
-    "workers_dying": workers.workers_dying,
-    "schedule_skipping": periodic.schedule_skipping,
-    "schedule_unknown": periodic.schedule_unknown,
-    "schedules_unchecked": periodic.schedules_unchecked,
-}

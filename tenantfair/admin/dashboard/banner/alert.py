@@ -44,7 +44,6 @@ def span_of(problem: Problem) -> str:
 
 
 def tenant_name(scope_key: str | None, links: Links) -> str:
-    """Return the name of a tenant, for a user who may view tenants."""
     return scope_label(scope_key) if scope_key and links.access.may_view(Partition) else ""
 
 

@@ -179,7 +179,6 @@ class Record(NamedTuple):
 
 
 def decode(kind: str, document: str) -> Change:
-    """Return the change that a row of the journal describes."""
     return _DECODERS[kind](*json.loads(document))
 
 

@@ -22,7 +22,7 @@ from django.utils.module_loading import import_string
 
 from tenantfair import frameworks, schema
 from tenantfair.backend import Options, TenantFairBackend, schema_problem
-from tenantfair.checks.catalog import CHECKS, Check
+from tenantfair.checks.catalog import CHECKS
 from tenantfair.compat import InvalidTaskBackend
 from tenantfair.conf import get_settings, tenant_model
 from tenantfair.conf.values import Settings
@@ -37,7 +37,7 @@ from tenantfair.immediate import ImmediateBackend
 from tenantfair.models import Run
 from tenantfair.periodic.entries import InvalidEntry, read_named
 
-__all__ = ["CHECKS", "Check", "register_checks"]
+__all__ = ["CHECKS", "register_checks"]
 
 
 def register_checks() -> None:
@@ -56,12 +56,9 @@ def register_checks() -> None:
     register(check_driver, "tenantfair", deploy=find_spec("psycopg2") is None)
 
 
-def _error(check_id: str, detail: str) -> Error:
-    return Error(detail, hint=CHECKS[check_id].hint, id=check_id)
-
-
-def _warning(check_id: str, detail: str) -> Warning:
-    return Warning(detail, hint=CHECKS[check_id].hint, id=check_id)
+def _message(check_id: str, detail: str) -> CheckMessage:
+    level = Error if check_id.startswith("tenantfair.E") else Warning
+    return level(detail, hint=CHECKS[check_id].hint, id=check_id)
 
 
 def _settings() -> Settings | None:
@@ -81,10 +78,10 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         frameworks.enabled()
         frameworks.require_chosen_pool()
     except ConfigurationError as error:
-        return [_error("tenantfair.E001", str(error))]
-    messages: list[CheckMessage] = [_warning("tenantfair.W013", each) for each in frameworks.ignored_keys()]
+        return [_message("tenantfair.E001", str(error))]
+    messages = [_message("tenantfair.W013", each) for each in frameworks.ignored_keys()]
     if problem := _middleware_problem(settings.tenant_from_request):
-        messages.append(_error("tenantfair.E004", problem))
+        messages.append(_message("tenantfair.E004", problem))
     return messages
 
 
@@ -156,14 +153,17 @@ def _alias_messages(alias: str, settings: Settings) -> Iterator[CheckMessage]:
     with in_public_schema():
         is_allowed = router.allow_migrate_model(alias, Run)
     if not is_allowed:
-        yield _error("tenantfair.E006", f"no router allows tenantfair's tables on the alias {alias!r}")
+        yield _message("tenantfair.E006", f"no router allows tenantfair's tables on the alias {alias!r}")
     # A router returns one alias only; queries for another domain name their alias explicitly.
     if settings.aliases == (alias,):
-        yield from _router_messages(alias)
+        for question, answer in (("read", router.db_for_read(Run)), ("write", router.db_for_write(Run))):
+            if answer != alias:
+                detail = f"db_for_{question}() answers {answer!r}, but runs are in {alias!r}"
+                yield _message("tenantfair.W002", detail)
 
 
-def _vendor_error(alias: str) -> Error:
-    return _error("tenantfair.E003", f'DATABASES["{alias}"] is {connections[alias].display_name}')
+def _vendor_error(alias: str) -> CheckMessage:
+    return _message("tenantfair.E003", f'DATABASES["{alias}"] is {connections[alias].display_name}')
 
 
 def _driver_messages(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
@@ -171,35 +171,27 @@ def _driver_messages(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     from django.db.backends.postgresql.psycopg_any import IsolationLevel, is_psycopg3  # noqa: PLC0415
 
     if not is_psycopg3:
-        yield _error("tenantfair.E005", f"the alias {connection.alias!r} runs on psycopg2")
+        yield _message("tenantfair.E005", f"the alias {connection.alias!r} runs on psycopg2")
     level = connection.settings_dict["OPTIONS"].get("isolation_level")
     if level is not None and level != IsolationLevel.READ_COMMITTED:
-        yield _warning("tenantfair.W003", f"the alias {connection.alias!r} sets isolation_level {level!r}")
-
-
-def _router_messages(alias: str) -> Iterator[CheckMessage]:
-    for question, answer in (("read", router.db_for_read(Run)), ("write", router.db_for_write(Run))):
-        if answer != alias:
-            yield _warning(
-                "tenantfair.W002", f"db_for_{question}() answers {answer!r}, but runs are in {alias!r}"
-            )
+        yield _message("tenantfair.W003", f"the alias {connection.alias!r} sets isolation_level {level!r}")
 
 
 def check_tasks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Check that TASKS uses tenantfair, can enter schemas, and has the queues (W001, E013, E014, W006)."""
     settings = _settings()
     if not any(_our_entries()) and not (settings and settings.frameworks):
-        return [_warning("tenantfair.W001", "no entry of TASKS uses tenantfair")]
+        return [_message("tenantfair.W001", "no entry of TASKS uses tenantfair")]
     if settings is None:
         return []
     if problem := version_problem():
-        return [_error("tenantfair.E014", problem)]
+        return [_message("tenantfair.E014", problem)]
     if problem := schema_problem():
-        return [_error("tenantfair.E013", problem)]
+        return [_message("tenantfair.E013", problem)]
     names = [*settings.queue_caps, *settings.queue_rates, *settings.queue_limits]
     names += [*settings.queue_turns, *settings.queue_max_wait]
     problems = map(queue_problem, dict.fromkeys(names))
-    return [_warning("tenantfair.W006", problem) for problem in problems if problem]
+    return [_message("tenantfair.W006", problem) for problem in problems if problem]
 
 
 def check_periodic(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
@@ -210,10 +202,10 @@ def check_periodic(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         try:
             read_named(name, raw).run()
         except InvalidEntry as error:
-            messages.append(_error("tenantfair.E011", f"TENANTFAIR['PERIODIC'][{name!r}]: {error}"))
+            messages.append(_message("tenantfair.E011", f"TENANTFAIR['PERIODIC'][{name!r}]: {error}"))
         else:
             if doubt := misleading_step(raw.get("cron") or ""):
-                messages.append(_warning("tenantfair.W008", f"TENANTFAIR['PERIODIC'][{name!r}]: {doubt}"))
+                messages.append(_message("tenantfair.W008", f"TENANTFAIR['PERIODIC'][{name!r}]: {doubt}"))
     return messages
 
 
@@ -224,7 +216,7 @@ def check_tenant_model(app_configs: Sequence[AppConfig] | None, **_: Any) -> lis
     try:
         tenant_model()
     except ConfigurationError as error:
-        return [_error("tenantfair.E012", str(error))]
+        return [_message("tenantfair.E012", str(error))]
     return []
 
 
@@ -232,10 +224,10 @@ def check_apps(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckM
     """Check that cacheops leaves our models alone, and that django_tasks is installed (E010, W004)."""
     messages: list[CheckMessage] = []
     if cached := cached_by_cacheops():
-        messages.append(_error("tenantfair.E010", f"CACHEOPS caches queries of {', '.join(cached)}"))
+        messages.append(_message("tenantfair.E010", f"CACHEOPS caches queries of {', '.join(cached)}"))
     # A project that has only another framework's tasks does not use the backport's app.
     if django.VERSION < (6,) and any(_our_entries()) and not apps.is_installed("django_tasks"):
-        messages.append(_warning("tenantfair.W004", "django_tasks is not in INSTALLED_APPS"))
+        messages.append(_message("tenantfair.W004", "django_tasks is not in INSTALLED_APPS"))
     return messages
 
 
@@ -248,12 +240,12 @@ def check_deployment(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[
     messages = [message for framework in others for message in framework.check_deployment()]
     if "completed" not in settings.retention:
         detail = "TENANTFAIR['RETENTION'] has no age for completed runs, so they are never deleted"
-        messages.append(_warning("tenantfair.W009", detail))
+        messages.append(_message("tenantfair.W009", detail))
     are_limited = others and all(framework.has_time_limit() for framework in others)
     if settings.default_timeout is None and (not are_limited or any(_our_entries())):
         task = "task of django.tasks" if are_limited else "task"
         detail = f"TENANTFAIR['DEFAULT_TIMEOUT'] is not set, so a {task} that hangs never frees its thread"
-        messages.append(_warning("tenantfair.W010", detail))
+        messages.append(_message("tenantfair.W010", detail))
     return messages
 
 
@@ -263,12 +255,12 @@ def check_driver(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Chec
     if settings is None or _is_dormant(settings) or psycopg.pq.__impl__ != "python":
         return []
     detail = "psycopg runs in pure Python, which slows all queries of the project"
-    return [_warning("tenantfair.W011", detail)]
+    return [_message("tenantfair.W011", detail)]
 
 
 def check_libraries(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Check that the installed libraries have the undocumented names that this package uses (W012)."""
-    return [_warning("tenantfair.W012", problem) for problem in internals.describe_missing()]
+    return [_message("tenantfair.W012", problem) for problem in internals.describe_missing()]
 
 
 def _frameworks() -> list[frameworks.Framework]:
@@ -279,7 +271,6 @@ def _frameworks() -> list[frameworks.Framework]:
 
 
 def check_frameworks(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """Run the checks of the other task frameworks that are enabled."""
     return [message for framework in _frameworks() for message in framework.check()]
 
 
@@ -298,7 +289,7 @@ def check_database(
     can_compare = len(pair) == 2 and pair <= set(databases or ()) and not any(map(_is_foreign, pair))
     if can_compare and len({Database(alias).one("database_identity") for alias in pair}) > 1:
         detail = f"the aliases {settings.listen_database!r} and {settings.database!r} are different databases"
-        messages.append(_warning("tenantfair.W005", detail))
+        messages.append(_message("tenantfair.W005", detail))
     return messages
 
 
@@ -316,11 +307,11 @@ def _database_messages(alias: str) -> list[CheckMessage]:
     messages: list[CheckMessage] = []
     version, encoding, isolation = Database(alias).one("server_facts")
     if version < schema.MIN_SERVER_VERSION:
-        messages.append(_error("tenantfair.E007", f"the server is PostgreSQL {version // 10_000}"))
+        messages.append(_message("tenantfair.E007", f"the server is PostgreSQL {version // 10_000}"))
     if encoding != "UTF8":
-        messages.append(_error("tenantfair.E008", f"the server encoding is {encoding}"))
+        messages.append(_message("tenantfair.E008", f"the server encoding is {encoding}"))
     if isolation != "read committed":
-        messages.append(_warning("tenantfair.W003", f"transactions on {alias!r} start at {isolation}"))
+        messages.append(_message("tenantfair.W003", f"transactions on {alias!r} start at {isolation}"))
     if schema.has_tables(alias) and not schema.pending_migrations(alias):
-        messages += (_error("tenantfair.E009", problem) for problem in schema.object_problems(alias))
+        messages += (_message("tenantfair.E009", problem) for problem in schema.object_problems(alias))
     return messages

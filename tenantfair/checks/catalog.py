@@ -8,8 +8,6 @@ from tenantfair.backend import USE_SCHEMAS
 
 
 class Check(NamedTuple):
-    """One system check: its stable id, its meaning and its hint."""
-
     id: str
     meaning: str
     hint: str

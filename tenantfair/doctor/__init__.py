@@ -5,15 +5,13 @@ ring positions, identities, the policy row and lost wake-ups. `reinstall` recrea
 triggers.
 """
 
-from tenantfair.doctor.examination import Finding, Limits, Report, examine
-from tenantfair.doctor.kinds import KINDS, Kind, Severity
+from tenantfair.doctor.examination import Limits, Report, examine
+from tenantfair.doctor.kinds import KINDS, Severity
 from tenantfair.doctor.repair import Change, RepairBlocked, reinstall, repair
 
 __all__ = [
     "KINDS",
     "Change",
-    "Finding",
-    "Kind",
     "Limits",
     "RepairBlocked",
     "Report",

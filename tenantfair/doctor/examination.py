@@ -76,7 +76,6 @@ class Report:
         return MISFITS.isdisjoint(finding.id for finding in self.findings)
 
     def count(self, severity: Severity) -> int:
-        """Return how many findings are of one severity."""
         return sum(finding.severity == severity for finding in self.findings)
 
 

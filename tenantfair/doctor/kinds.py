@@ -19,8 +19,6 @@ class Severity(StrEnum):
 
 
 class Kind(NamedTuple):
-    """One kind of finding: its stable id, its meaning and its remedy."""
-
     id: str
     severity: Severity
     meaning: str

@@ -54,7 +54,6 @@ class ReapResult:
 
     @property
     def refused(self) -> bool:
-        """Whether the reap was refused."""
         return self.reason is not None
 
     @property

@@ -46,7 +46,6 @@ def count_ends(ends: Iterable[tuple[Pair, str, float]]) -> None:
 
 
 def export() -> dict[Pair, Row]:
-    """Return a copy of all rows."""
     with _lock:
         return {pair: dict(row) for pair, row in _rows.items()}
 

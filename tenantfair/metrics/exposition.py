@@ -55,7 +55,6 @@ class WorkerCollector(LocalCollector):
     """Adds the metrics by task, if this process has counted any or got them from its workers."""
 
     def collect(self) -> Iterator[Metric]:
-        """Yield every counter and histogram."""
         yield from super().collect()
         if not (rows := sorted(by_task.export().items())):
             return
@@ -73,7 +72,6 @@ class WorkerCollector(LocalCollector):
 
 
 def registry_of(*collectors: Collector) -> CollectorRegistry:
-    """Return a new registry that holds `collectors`."""
     registry = CollectorRegistry(auto_describe=True)
     for collector in collectors:
         registry.register(collector)

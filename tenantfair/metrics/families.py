@@ -16,8 +16,6 @@ OTHER: Final = "other"
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Family:
-    """One counter and the values each of its labels may take."""
-
     name: str
     help: str
     labels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

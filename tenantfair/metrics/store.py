@@ -47,7 +47,6 @@ def _key(name: str, given: tuple[tuple[str, str], ...]) -> Key:
 
 
 def observe(histogram: Histogram, seconds: Sequence[float]) -> None:
-    """Add each of `seconds` to a histogram."""
     total, buckets = histogram_keys(histogram)
     bounds = histogram.bounds
     _add([(total, sum(seconds)), *[(buckets[bisect_left(bounds, each)], 1) for each in seconds]])

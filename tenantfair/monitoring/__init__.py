@@ -4,7 +4,7 @@ Every function but `request_drain` only reads, and reads a bounded number of row
 tenants there are.
 """
 
-from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES
+from tenantfair.core.reasons import CAUSES
 from tenantfair.monitoring.activity import FailureGroup, Point, failure_groups, series
 from tenantfair.monitoring.figures import Figures, Totals, order_tenants, rank, read, totals, worst_waits
 from tenantfair.monitoring.findings import Problem, Thresholds, problems, warnings
@@ -14,7 +14,6 @@ from tenantfair.monitoring.workers import request_drain
 
 __all__ = [
     "CAUSES",
-    "LIMIT_CAUSES",
     "Count",
     "FailureGroup",
     "Figures",

@@ -66,7 +66,6 @@ class Group:
 
     @property
     def ended(self) -> int:
-        """The number of its runs that completed or failed."""
         return self.counts["completed"] + self.counts["failed"]
 
     @property

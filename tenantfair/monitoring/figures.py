@@ -178,7 +178,6 @@ class Figures:
 
     @cached_property
     def retries(self) -> Retries:
-        """The retrying runs."""
         return read_retries(self.runs)
 
     @cached_property

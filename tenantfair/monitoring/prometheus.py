@@ -56,8 +56,6 @@ class Gauge(NamedTuple):
 
 
 class Sample(NamedTuple):
-    """The value of a gauge, for one value of each of its labels."""
-
     gauge: Gauge
     value: float
     labels: tuple[str, ...] = ()

@@ -37,7 +37,6 @@ class Retries:
 
     count: Count
     by_task: Counter[str]
-    by_tenant: Counter[str]
     # By task: those that a worker gave back because it could not import the task.
     not_importable: Counter[str]
     # By task: their failed attempts, and the primary key of one of them.
@@ -118,7 +117,6 @@ def read_retries(runs: QuerySet[Run], scope_key: str | None = None) -> Retries:
     return Retries(
         Count(len(found), "exact" if is_exact else "at_least"),
         by_task=Counter(row["task"] for row in found),
-        by_tenant=Counter(row["scope_key"] for row in found),
         not_importable=Counter(row["missing"] for row in found if row["missing"]),
         attempts=failed,
         examples={row["task"]: row["pk"] for row in found},

@@ -46,11 +46,9 @@ class SurveyPass:
     leaders: dict[str, list[tuple[float, str]]] = field(default_factory=dict)
 
     def scope_keys(self) -> set[str]:
-        """Return the tenants that lead in any ranking."""
         return {scope_key for ranking in self.leaders.values() for _, scope_key in ranking}
 
     def count(self, name: str, number: int) -> None:
-        """Add `number` to a total."""
         self.counts[name] = self.counts.get(name, 0) + number
 
     def add(self, tenant: TenantLoad) -> None:

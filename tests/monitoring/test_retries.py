@@ -49,7 +49,7 @@ def test_they_are_counted_by_task_and_tenant():
     everyone = read_retries(Run.objects.all())
 
     assert everyone.by_task == {"shop.pay": 2, "shop.ship": 1}
-    assert everyone.by_tenant == {"acme": 2, "": 1}
+    assert everyone.count == Count(3)
     assert read_retries(Run.objects.all(), "").count == Count(1)
     assert read_retries(Run.objects.filter(tenant_id="acme")).count == Count(2)
     assert read_retries(Run.objects.none()).count == Count(0)
@@ -72,5 +72,6 @@ def test_the_runs_that_the_banner_names_are_counted_behind_any_backlog(monkeypat
         run_in("queued", failures=failures)
     run_in("queued", claim_abandons=1, tenant_id="globex")
 
-    assert read_retries(Run.objects.all()).by_tenant == {"acme": 2, "globex": 1}
+    assert read_retries(Run.objects.all()).count == Count(3, "at_least")
+    assert read_retries(Run.objects.all(), "globex").count == Count(1)
     assert read_retries(Run.objects.all(), "acme").count == Count(2, "at_least")

@@ -12,7 +12,6 @@ from tenantfair.monitoring.queue_waits import targets
 
 
 def queues(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Yield a finding for each late queue."""
     for queue, late in figures.late_waits().items():
         worst, most = late[0], targets()[queue].total_seconds()
         seconds = worst.wait.total_seconds()

@@ -19,7 +19,6 @@ MOST_TENANTS: Final = 100
 
 
 def of_policy(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find a pause of all tenants, and paused queues and tasks."""
     default = figures.policy
     if default.paused:
         find = partial(origins.of_tenants, [None])
@@ -39,7 +38,6 @@ def of_policy(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 
 def of_tenants(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find paused tenants."""
     tenants = (Partition.objects if figures.among is None else figures.among).using(figures.using)
     rows = tenants.filter(paused=True).order_by("pk").values_list("pk", "moved_to", "paused_until")
     paused = rows[:MOST_TENANTS]

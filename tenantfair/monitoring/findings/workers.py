@@ -33,7 +33,6 @@ def missing(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 
 def long_waits(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find a long wait that no limit explains."""
     worst = max(figures.waits(), key=lambda wait: wait.unexplained, default=None)
     if worst and thresholds.max_wait is not None and worst.unexplained > thresholds.max_wait:
         seconds = worst.unexplained.total_seconds()
@@ -42,7 +41,6 @@ def long_waits(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 
 def counts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find too many expired leases or due runs."""
     if figures.among is None:
         expired, due = figures.totals.expired_leases, figures.totals.due
     else:
@@ -61,7 +59,6 @@ def counts(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 
 def listeners(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
-    """Find workers that should get notifications and only poll."""
     if figures.among is None and (down := figures.totals.listeners_down):
         yield Problem("listener_down", down, 0, f"Workers that get no notifications: {down}.")
 

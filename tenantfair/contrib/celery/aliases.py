@@ -5,6 +5,5 @@ from kombu.transport import TRANSPORT_ALIASES
 
 
 def register() -> None:
-    """Name the transport and the result backend."""
     BACKEND_ALIASES["tenantfair"] = f"{__package__}.backend:Backend"
     TRANSPORT_ALIASES["tenantfair"] = f"{__package__}.transport:Transport"

@@ -253,11 +253,6 @@ def _conclude(attempt: current.Attempt, traced: tracer.Traced) -> Any:
     return attempt.result if attempt.result and attempt.result["status"] in states.READY_STATES else None
 
 
-def _time_until(message: Message) -> timedelta:
-    now = datetime.now(UTC)
-    return max((message.time("eta") or now) - now, timedelta(0))
-
-
 def _await_last_step(attempt: current.Attempt, state: Any) -> NoReturn:
     lease = attempt.context.running.lease
     pause = replacing.pause(lease.enqueued_at)
@@ -271,7 +266,8 @@ def _go_on(
     running = attempt.context.running
     lease = running.lease
     if delay is None:
-        delay = _time_until(message)
+        now = datetime.now(UTC)
+        delay = max((message.time("eta") or now) - now, timedelta(0))
     state = {"message": message.stored(), "failures": lease.failures, "result": attempt.result}
     if message is attempt.message:
         state["is_requeued"] = True

@@ -63,7 +63,6 @@ class Backend(BaseBackend):  # type: ignore[misc]
         return self.meta_of(task_id, found)
 
     def task_result_exists(self, task_id: str) -> bool:
-        """Return whether the task has a state other than PENDING."""
         return bool(_read(task_id).status != states.PENDING)
 
     def _store_result(
@@ -109,7 +108,6 @@ class Backend(BaseBackend):  # type: ignore[misc]
         self._forget(_GROUP + group_id)
 
     def on_task_call(self, producer: Any, task_id: str) -> None:
-        """Remember that this thread sends the task."""
         waiting.sent.task_ids.append(task_id)
 
     def wait_for_pending(

@@ -15,7 +15,6 @@ _request: Final[ContextVar[Any]] = ContextVar("tenantfair_celery_batch", default
 
 
 def is_batched(task: Task) -> bool:
-    """Return whether the task's base class is `Batches`."""
     return isinstance(task, getattr(sys.modules.get(_PACKAGE), "Batches", ()))
 
 

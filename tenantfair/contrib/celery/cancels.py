@@ -20,10 +20,9 @@ from django.db.models.functions import Now
 from tenantfair import databases
 from tenantfair.contrib.celery import ends, options, revoking
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, latest_message
-from tenantfair.contrib.celery.tasks import loaded_app, task_named
+from tenantfair.contrib.celery.tasks import database, loaded_app
 from tenantfair.db import sqlstates
 from tenantfair.models import Run
-from tenantfair.runs.new import run_defaults
 
 REMINDER: Final = f"{OWN_TASKS}announce_cancelled"
 _DELAY: Final = timedelta(minutes=1)
@@ -67,8 +66,7 @@ def remind(runs: QuerySet[Run]) -> Callable[[], None] | None:
 def announce_later(run_ids: list[str]) -> None:
     """Announce the runs, on whichever database they are by now."""
     cancelled = Run.objects.filter(run_id__in=run_ids, status=Run.Status.CANCELLED, moving_to=None)
-    using = run_defaults(task_named(REMINDER)).database
-    databases.on_each(lambda alias: announce(cancelled.using(alias)), using)
+    databases.on_each(lambda alias: announce(cancelled.using(alias)), database())
 
 
 def _take_back(reminder: QuerySet[Run]) -> None:

@@ -39,7 +39,6 @@ def last_part(signature: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def step_ids(signatures: _Signatures, *, members: bool = False) -> list[str]:
-    """Return the ids that the `steps()` have."""
     ids = (step.get("options", {}).get("task_id") for step in steps(signatures, members=members))
     return [str(task_id) for task_id in ids if task_id]
 

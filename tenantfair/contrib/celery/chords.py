@@ -27,6 +27,7 @@ from tenantfair.conf.values import MOST_PAYLOAD_BYTES
 from tenantfair.contrib.celery import canvas, current, publishing, results
 from tenantfair.contrib.celery.exceptions import ResultLost
 from tenantfair.contrib.celery.messages import JOIN, OWN_TASKS, Message
+from tenantfair.contrib.celery.tasks import database
 from tenantfair.contrib.celery.transport import with_database
 from tenantfair.core import payloads
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
@@ -144,7 +145,7 @@ def _insert(
     # The body inherits this tenant, so it must not be that of some members only.
     tenant = tenants.pop() if len(tenants) == 1 else publishing.default_tenant()
     own = [replace(publishing.new_run(each), tenant_id=tenant) for each in (joining, on_success, on_failure)]
-    alias = databases.for_tenant(Preparation().tenant(tenant), results.database())
+    alias = databases.for_tenant(Preparation().tenant(tenant), database())
     found = results.read([message.task_id for message in (*messages, joining)], alias)
     earlier = found[joining.task_id].run
     if earlier is not None and publishing.is_repeated(

@@ -83,6 +83,5 @@ def get() -> Attempt:
 
 
 def of_task(task_id: object) -> Attempt | None:
-    """Return the running attempt if it is one at this task."""
     found = attempt.get()
     return found if found is not None and found.message.task_id == str(task_id) else None

@@ -18,13 +18,12 @@ from kombu import serialization
 from tenantfair import databases, run_metadata, runs
 from tenantfair.contrib.celery import canvas, current, options, starts, tracer
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
-from tenantfair.contrib.celery.tasks import task_named
+from tenantfair.contrib.celery.tasks import database, task_named
 from tenantfair.core import payloads
 from tenantfair.exceptions import DatabasesUnavailable, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.enqueuing import backlog
-from tenantfair.runs.new import run_defaults
 from tenantfair.runs.notifying import hooks
 from tenantfair.runs.states import STATE_EXPRESSION, State
 from tenantfair.tenants import TENANTLESS
@@ -44,7 +43,7 @@ def among(task_ids: Iterable[str], *wanted: State) -> dict[str, State]:
     rows = Run.objects.annotate(end=end).filter(run_id__in=ids, end__in=wanted, moving_to=None)
     found: dict[UUID, State] = {}
     with suppress(DatabasesUnavailable):
-        using = run_defaults(task_named(_ANNOUNCE)).database
+        using = database()
         databases.on_each(lambda alias: found.update(rows.using(alias).values_list("run_id", "end")), using)
     return {ids[run_id]: state for run_id, state in found.items()}
 
@@ -141,11 +140,7 @@ def has_succeeded(task: Task, message: Message, request: dict[str, Any]) -> bool
 def _has_sent_next_step(message: Message, chain: list[Any] | None) -> bool:
     for task_id in canvas.step_ids((chain or [])[-1:], members=True)[:1]:
         with suppress(RunNotFound):
-            step = runs.get(
-                run_id_of(task_id),
-                tenant_id=runs.ALL_TENANTS,
-                using=run_defaults(task_named(_ANNOUNCE)).database,
-            )
+            step = runs.get(run_id_of(task_id), tenant_id=runs.ALL_TENANTS, using=database())
             # The run of a replaced task has the id of a step that it is still waiting for.
             return str(step.args[0].get("sender")).startswith(f"{message.run_id}/")
     return False

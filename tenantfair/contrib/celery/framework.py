@@ -56,29 +56,23 @@ class CeleryFramework(Framework):
         beat_init.connect(beat.defer_stops)
 
     def check(self) -> list[CheckMessage]:
-        """Check the options, and what the app uses."""
         return checks.check_app()
 
     def check_deployment(self) -> list[CheckMessage]:
-        """Check that the tasks are sent at all."""
         return list(checks.check_eagerness())
 
     def ignored_keys(self) -> list[str]:
-        """Return a warning for each unknown key of `TENANTFAIR["CELERY"]`."""
         return options.ignored_keys()
 
     def missing_names(self) -> list[str]:
-        """Return what Celery and kombu lack."""
         return describe_missing(internals.used(options.get_app()))
 
     def has_time_limit(self) -> bool:
-        """Return whether `task_time_limit` is set."""
         with suppress(ConfigurationError):  # `check()` reports it
             return bool(options.get_app().conf.task_time_limit)
         return False
 
     def check_runs(self, aliases: Sequence[str]) -> list[CheckMessage]:
-        """Check that the runs have tenants."""
         return list(checks.check_tenants(aliases))
 
     def preload(self) -> None:
@@ -98,15 +92,12 @@ class CeleryFramework(Framework):
         return {app.conf.task_default_queue, *declared_queues(app, app.tasks.values())}
 
     def serving(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
-        """Set a worker with threads up."""
         return lifecycle.serving(_app_for(queues), concurrency, queues)
 
     def delegating(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
-        """Set a worker up as Celery's prefork worker is."""
         return lifecycle.delegating(_app_for(queues), concurrency, queues)
 
     def on_phase(self, phase: Phase) -> None:
-        """Send `worker_ready`, `worker_shutting_down` or `worker_shutdown`."""
         lifecycle.announce(loaded_app(), phase)
 
     def on_delegated(self, args: Any, state: Any, attempt: int) -> None:
@@ -120,7 +111,6 @@ class CeleryFramework(Framework):
         return tasks or None, size * 1024 or None
 
     def hosting(self, concurrency: int, queues: Sequence[str] | None) -> AbstractContextManager[None]:
-        """Set a task process up as a child of Celery's worker is."""
         return lifecycle.hosting(loaded_app(), concurrency, queues)
 
     def enter_thread(self) -> None:
@@ -157,7 +147,6 @@ class CeleryFramework(Framework):
         attempts.report_failure(cast("RunContext", context), error)
 
     def on_poisoned(self, run_id: UUID, alias: str) -> None:
-        """Have the result backend, the hooks and the error callbacks told."""
         ends.note_poisoned(run_id, alias)
 
     def on_cancelling(self, runs: QuerySet[Any]) -> Callable[[], None] | None:
@@ -165,11 +154,9 @@ class CeleryFramework(Framework):
         return cancels.remind(runs)
 
     def on_cancelled(self, runs: QuerySet[Any]) -> None:
-        """Announce the tasks as revoked."""
         cancels.announce(runs)
 
     def still_needed(self, runs: QuerySet[Any]) -> set[int]:
-        """Keep what a chord or a replaced task can still read."""
         return pruning.still_needed(runs)
 
     def shown_result(self, result: Any) -> Any:
@@ -179,7 +166,6 @@ class CeleryFramework(Framework):
         return result.get("status") if isinstance(result, dict) else result
 
     def shown_arguments(self, args: Any, kwargs: Any) -> tuple[Any, Any]:
-        """Return the arguments in the run's message."""
         with suppress(LookupError, TypeError, ValueError):  # raw SQL can store anything
             return Message.load(args[0]).shown_arguments()
         return args, kwargs

@@ -37,7 +37,6 @@ def used(app: Celery) -> Iterator[Use]:
 
 
 def other_apps(app: Celery) -> list[Celery]:
-    """Return the other Celery apps of this process."""
     return [each for each in list(_state._get_active_apps()) if each is not app]
 
 

@@ -97,7 +97,6 @@ def is_task_process() -> bool:
 
 
 def announce(app: Celery, phase: Phase) -> None:
-    """Send the signal for a phase of the worker's command."""
     worker = _workers[app]
     if phase == "started":
         signals.worker_ready.send(sender=worker)

@@ -75,8 +75,5 @@ class _Output:
         self._log.write(text)
         return len(text)
 
-    def flush(self) -> None:
-        self._stream.flush()
-
     def __getattr__(self, name: str) -> Any:
         return getattr(self._stream, name)

@@ -120,17 +120,14 @@ class Message:
 
     @property
     def task_id(self) -> str:
-        """Celery's id of the task."""
         return str(self.headers["id"])
 
     @property
     def run_id(self) -> UUID:
-        """The id of the task's run."""
         return run_id_of(self.task_id)
 
     @property
     def name(self) -> str:
-        """Celery's name of the task."""
         return str(self.headers["task"])
 
     @property
@@ -145,7 +142,6 @@ class Message:
 
     @property
     def retries(self) -> int:
-        """How often the task has been retried before this message."""
         return int(self.headers.get("retries") or 0)
 
     @property
@@ -161,7 +157,6 @@ class Message:
         return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 
     def with_headers(self, **changes: Any) -> Message:
-        """Return a copy with some headers changed."""
         return replace(self, headers={**self.headers, **changes})
 
     def with_properties(self, properties: Mapping[str, Any]) -> Message:
@@ -212,7 +207,6 @@ def latest_message(first: Any, state: Any) -> Message:
 
 
 def _storable(value: object) -> object:
-    """Return `value`, or its text if JSON cannot hold it."""
     try:
         kombu_json.dumps(value)
     except (TypeError, ValueError):

@@ -65,7 +65,6 @@ def first_priority() -> str | None:
 
 
 def ignored_keys() -> list[str]:
-    """Return a warning for each key that has no effect."""
     with suppress(ConfigurationError):  # a typo, which the checks report
         return without_effect(SETTING, _options(), _KEYS)
     return []

@@ -80,7 +80,6 @@ def is_sent_at_once(task: object) -> bool:
 
 
 def database_of(run: runs.NewRun) -> str:
-    """Return the alias of the database on which `run` will be created."""
     return databases.for_tenant(Preparation().tenant(run.tenant_id), run_defaults(run.task).database)
 
 
@@ -123,7 +122,6 @@ def default_tenant() -> TenantKey | Tenantless:
 
 
 def new_run(message: Message) -> runs.NewRun:
-    """Return the run that is to execute `message`."""
     task = task_named(message.name)
     tenant = _tenant(message, unless_refused(_other_schema(message, task)) or _current_tenant(task))
     if current.is_for_loop.get() and not message.is_celerys_own and _is_public_by_default(tenant):

@@ -27,7 +27,6 @@ def too_fast(app: Celery, tasks: Iterable[Task], queues: Sequence[str] | None = 
 
 
 def problem(tasks: Sequence[Task]) -> str:
-    """Return the sentence that names these tasks."""
     return f"No queue's rate keeps the rate_limit of {', '.join(task.name for task in tasks)}."
 
 

@@ -26,11 +26,11 @@ from django.db.models.functions import Now
 from tenantfair import databases
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, run_id_of
 from tenantfair.contrib.celery.publishing import default_tenant
-from tenantfair.contrib.celery.tasks import task_named
+from tenantfair.contrib.celery.tasks import database
 from tenantfair.exceptions import RunNotFound
 from tenantfair.models import Run
 from tenantfair.runs.attempts import progress
-from tenantfair.runs.new import Preparation, run_defaults
+from tenantfair.runs.new import Preparation
 from tenantfair.runs.states import STATE_EXPRESSION, State
 
 # Celery's state under "status", and what the app's serializer has written under "text" or "base64". A task's
@@ -92,7 +92,6 @@ class Found:
 
     @property
     def is_absent(self) -> bool:
-        """Whether it is missing although every database has answered."""
         return self.is_missing and not self.is_in_doubt
 
     @property
@@ -175,11 +174,6 @@ def forget(task_id: str) -> None:
         moving_to=None,
     )
     databases.on_each(lambda alias: ended.using(alias).update(result=_FORGOTTEN), database())
-
-
-def database() -> str | None:
-    """Return the database that the task backend names for all of Celery's runs, if it does."""
-    return run_defaults(task_named(_NOTE)).database
 
 
 def _note_id(task_id: str) -> UUID:

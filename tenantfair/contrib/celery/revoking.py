@@ -24,12 +24,11 @@ from tenantfair.contrib.celery.messages import (
     latest_message,
     run_id_of,
 )
-from tenantfair.contrib.celery.tasks import loaded_app, task_named
+from tenantfair.contrib.celery.tasks import database, loaded_app, task_named
 from tenantfair.exceptions import DatabasesUnavailable, RunBusy, RunNotActive, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id
 from tenantfair.runs.actions.single import cancel_unannounced
-from tenantfair.runs.new import run_defaults
 from tenantfair.runs.notifying import hooks
 from tenantfair.tenants import tenant_from
 
@@ -44,7 +43,7 @@ def revoke(task_ids: Iterable[str], *, terminate: bool) -> None:
 
     If another transaction has locked a run, the others are revoked and then `RunBusy` is raised.
     """
-    using = run_defaults(task_named(PLACEHOLDER)).database
+    using = database()
     busy: list[RunBusy] = []
     for task_id in task_ids:
         if _revoke_unfinished(task_id, terminate, using, busy):
@@ -60,7 +59,6 @@ def revoke(task_ids: Iterable[str], *, terminate: bool) -> None:
 
 
 def unfinished_calls(task_id: str, alias: str) -> list[UUID]:
-    """Return the ids of the unfinished runs that have this task id."""
     rows = Run.objects.using(alias).filter(task_path__startswith=PREFIX, finished_at=None, moving_to=None)
     of_task = Q(run_id=run_id_of(task_id)) | Q(run_id__range=further_run_ids(task_id))
     return list(rows.filter(of_task).values_list("run_id", flat=True))

@@ -13,9 +13,10 @@ from celery import Celery
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, task_backends
 from tenantfair.contrib.celery.internals import task_adders, without_django_fixup
-from tenantfair.contrib.celery.messages import PREFIX
+from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX
 from tenantfair.contrib.celery.options import get_app
 from tenantfair.core.task_options import MAX_RETRY_LIMIT
+from tenantfair.runs.new import run_defaults
 from tenantfair.tenant_task import TenantTask
 
 _loading: Final = threading.RLock()
@@ -65,7 +66,6 @@ class CeleryTask(TenantTask):
 
     @property
     def name(self) -> str:
-        """Celery's name of the task."""
         return self.celery_name
 
     @property
@@ -91,6 +91,11 @@ def task_named(name: str, function: Callable[[Any, Any], Any] = _never_called) -
         priority=0,
         run_after=None,
     )
+
+
+def database() -> str | None:
+    """Return the database that the task backend names for all of Celery's runs, if it does."""
+    return run_defaults(task_named(OWN_TASKS)).database
 
 
 def _backend_alias() -> str:

@@ -75,7 +75,6 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         super().basic_consume(queue, *args, **kwargs)
 
     def basic_get(self, queue: str, *args: Any, **kwargs: Any) -> NoReturn:
-        """Raise `NotSupported`."""
         raise NotSupported(f"nothing can be consumed from tenantfair://. {control.USE_OUR_WORKER}")
 
     def queue_declare(self, queue: str | None = None, passive: bool = False, **kwargs: Any) -> Any:
@@ -136,11 +135,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     Channel = Channel
     driver_type = driver_name = "tenantfair"
-
-    @property
-    def default_connection_params(self) -> dict[str, Any]:
-        """Nothing, or kombu would warn that the URL has no host."""
-        return {}
+    # Empty, or kombu would warn that the URL has no host.
+    default_connection_params: dict[str, Any] = {}
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         """Deliver the next reply to a control command. All are there already, so it never waits."""
@@ -160,7 +156,6 @@ class _RedisClient:
         return [message.as_in_redis() for message in found]
 
     def lindex(self, queue: str, index: int) -> bytes | None:
-        """Return one due message, or None."""
         return next(iter(self.lrange(queue, index, index)), None)
 
     def ping(self) -> bool:

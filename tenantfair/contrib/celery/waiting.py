@@ -17,6 +17,7 @@ from celery.result import GroupResult
 from tenantfair import databases
 from tenantfair.contrib.celery import canvas, current, results
 from tenantfair.contrib.celery.exceptions import ResultLost, ResultLostTimeout, WaitRefusedTimeout
+from tenantfair.contrib.celery.tasks import database
 from tenantfair.contrib.celery.transport import from_any_thread
 from tenantfair.db import Database
 from tenantfair.exceptions import RunNotFound, WaitRefused
@@ -98,7 +99,7 @@ def _require_possible(result: Any, lineage: list[str], found: dict[str, results.
         lineage = [member := result.parent.results[-1].id, *lineage]
         found = found | results.read([member])
     runs = [run for task_id in lineage if (run := found[task_id].run) is not None and not run.has_ended]
-    for alias in {run.alias for run in runs} or databases.aliases(results.database()):
+    for alias in {run.alias for run in runs} or databases.aliases(database()):
         watching.require_view_of_end(Database(alias))
     if attempt is not None:
         running = attempt.context.running

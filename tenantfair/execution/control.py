@@ -29,37 +29,6 @@ class CallControl:
     `on_deadline` receives the deadline when the call begins (infinity without a limit), and 0 when it ends.
     """
 
-    __slots__ = (
-        "_cancel",
-        "_coroutine",
-        "_grace",
-        "_is_awaited",
-        "_is_coroutine",
-        "_is_interrupted",
-        "_left",
-        "_lock",
-        "_waits",
-        "_was_stopped",
-        "_was_warned",
-        "asked_at",
-        "awaited",
-        "deadline",
-        "delay",
-        "has_waited",
-        "is_abandoned",
-        "is_asked",
-        "is_cut_off",
-        "is_stranded",
-        "loop_thread",
-        "on_deadline",
-        "reported_failure",
-        "soft_deadline",
-        "soft_error",
-        "thread",
-        "timeout",
-        "was_told",
-    )
-
     def __init__(self) -> None:
         self.on_deadline: Callable[[float], None] | None = None
         self.timeout: float | None = None
@@ -173,7 +142,6 @@ class CallControl:
 
     @property
     def is_calling(self) -> bool:
-        """Whether the call lasts."""
         return self.thread is not None or self._is_awaited
 
     def _limit(self, timeout: float | None) -> None:
@@ -318,7 +286,6 @@ class CallControl:
 
     @property
     def is_past_soft_limit(self) -> bool:
-        """Whether `interrupt_softly()` is due."""
         return self.now() >= self.soft_deadline
 
     def interrupt_softly(self) -> None:

@@ -28,7 +28,6 @@ class Ended:
 
 
 def read_end(text: str) -> Ended:
-    """Decode the `followed_end` of a lease."""
     stored = json.loads(text)
     errors = [] if stored["state"] == "completed" else task_errors([stored["error"]])
     at = datetime.fromisoformat(stored["at"])

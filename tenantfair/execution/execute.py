@@ -132,7 +132,6 @@ class Call(NamedTuple):
         return partial(task.call, *self.positional, **self.named)
 
     def as_coroutine(self) -> Awaitable[Any]:
-        """Return a coroutine that calls the task directly."""
         return self._cancellable().acall(*self.positional, **self.named)
 
     def _cancellable(self, on_begin: Callable[[], None] | None = None) -> AnyTask:

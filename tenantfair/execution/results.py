@@ -20,7 +20,6 @@ _SUPERSEDED = "tenantfair.exceptions.RunSuperseded"
 
 
 def from_view(task: AnyTask, view: RunView) -> AnyTaskResult:
-    """Return the result of a stored run."""
     errors = task_errors(view.errors)
     # Another run does the work, so this is no failure.
     is_superseded = any(error.exception_class_path == _SUPERSEDED for error in errors)

@@ -74,7 +74,6 @@ class Table:
                 self._by_mark[_mark(process)].append(process)
 
     def marks(self, prefix: str) -> list[str]:
-        """Return the marks that begin with `prefix`."""
         return [mark for mark in self._by_mark if mark.startswith(prefix)]
 
     def family(self, root: Process | None, mark: str) -> list[Process]:

@@ -71,6 +71,5 @@ class EventLog:
 
 
 def own_loggers() -> list[logging.Logger]:
-    """Return those of the package's loggers that exist."""
     names = [name for name in list(logging.root.manager.loggerDict) if name.partition(".")[0] == "tenantfair"]
     return list(map(logging.getLogger, names))

@@ -29,7 +29,6 @@ class Owner:
 
     @property
     def has_ended(self) -> bool:
-        """Whether the attempt has ended."""
         return self.ended_at < math.inf
 
 

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 import threading
-import traceback
 import weakref
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
@@ -24,6 +22,7 @@ from tenantfair.core import errors
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
+from tenantfair.execution.locations import of_thread
 from tenantfair.processes import process_table
 from tenantfair.processes.process_table import Table
 
@@ -82,9 +81,7 @@ def started_by(owner: Owner) -> list[Child]:
 def note_wait(owner: Owner) -> None:
     """Count the process for whose end the task is waiting as private."""
     if children := started_by(owner):
-        top = sys._current_frames().get(owner.control.thread or 0)
-        frames = [frame for frame, _ in traceback.walk_stack(top)] if top else []
-        for child in _awaited(children, frames):
+        for child in _awaited(children, of_thread(owner.control.thread)):
             child.is_private = True
 
 
@@ -100,7 +97,6 @@ def kill_timed_out(control: CallControl, error: BaseException) -> None:
 
 
 def _awaited(children: Collection[Child], frames: Collection[FrameType]) -> list[Child]:
-    """Return those of `children` for whose end one of `frames` waits."""
     handles = [frame.f_locals.get("self") for frame in frames if frame.f_code.co_qualname in _WAITS]
     return [child for child in children if (handle := child.handle()) is not None and handle in handles]
 

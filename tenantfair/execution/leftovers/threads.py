@@ -137,7 +137,6 @@ class _Sweeper:
         self._has_thread = threading.Lock()
 
     def start(self) -> None:
-        """Start the thread, unless it runs."""
         if self._has_thread.acquire(blocking=False):
             try:
                 threading.Thread(target=self._run, name="tenantfair-sweep", daemon=True).start()
@@ -229,7 +228,6 @@ def stop(owner: Owner) -> None:
 
 
 def sweep() -> None:
-    """Close the connections that are due."""
     if not sweeper.open:
         return
     left = sorted((each for each in list(sweeper.open) if each.is_left), key=lambda each: -each.used_at)

@@ -8,7 +8,6 @@ session that lives on is reset. The next task's connection object takes it over 
     store           the only store of idle sessions, besides Django's pool
     waiting         the line of tasks that a full server has refused
     reuse           whether a session may serve the next task, and its reset
-    wrapper         the only code that replaces methods of Django's connection
     pools, turns    how many tasks may be connected, and which is next
-    transactions, queries   what a task has left open or running
+    transactions    what a task has left open
 """

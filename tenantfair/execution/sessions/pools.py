@@ -174,7 +174,6 @@ def _stated_size(stated: Any) -> object:
 
 
 def _fitted(stated: Any, threads: int, share: float) -> dict[str, Any]:
-    """Return the "pool" option for `threads` tasks."""
     # All threads may wait at once while the pool grows.
     fitted = {**(stated if isinstance(stated, Mapping) else {}), "max_waiting": 0}
     fitted.setdefault("reconnect_timeout", _RECONNECT_SECONDS)

@@ -65,12 +65,6 @@ class TaskSessions:
             self._wrappers.append(wrapper := Wrapper.of(connection))
             wrapper.open_session = partial(self._open_session, connection)
 
-    def drop_unused(self, kept: Collection[Any] = ()) -> None:
-        """Discard the unconnected objects that the worker has created. The task may define their aliases."""
-        for connection in own_connections() if self._wrappers else ():
-            if connection.connection is None and connection not in kept:
-                del connections[connection.alias]
-
     def close(self) -> None:
         """Discard this thread's connections, keep the sessions that may serve again, and end its turn."""
         self.is_open = False
@@ -200,9 +194,11 @@ class Running:
         self.by_thread: dict[int, TaskSessions] = {}
 
     def drop_unused(self, kept: Collection[Any] = ()) -> None:
-        """Do what `TaskSessions.drop_unused()` does, if this thread runs a worker's task."""
-        if (own := self.by_thread.get(threading.get_ident())) is not None:
-            own.drop_unused(kept)
+        """Discard the unconnected objects that the worker has created. The task may define their aliases."""
+        if (own := self.by_thread.get(threading.get_ident())) is not None and own._wrappers:
+            for connection in own_connections():
+                if connection.connection is None and connection not in kept:
+                    del connections[connection.alias]
 
     def begin_turns(self) -> None:
         """Note that this thread is about to call its task."""

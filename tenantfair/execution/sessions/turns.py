@@ -89,7 +89,6 @@ class Turns:
                 other.recall()
 
     def end(self, thread: int) -> None:
-        """End the turn of `thread`, if it has one."""
         if thread not in self.held and thread not in self.waiting:
             return
         with self._lock:
@@ -147,10 +146,8 @@ class Turns:
     def _may_begin(self, turn: Turn) -> bool:
         if self._by_attempt.get(turn.control) == 1:
             return True
-        return self._taken < self.size and (turn.is_urgent or self._has_room(turn.lease.tenant_id))
-
-    def _has_room(self, tenant: str | None) -> bool:
-        return self.size - self._taken > (self._by_tenant.get(tenant, 0) if self._keeps_room else 0)
+        needs_room = self._keeps_room and not turn.is_urgent
+        return self.size - self._taken > (self._by_tenant.get(turn.lease.tenant_id, 0) if needs_room else 0)
 
     def _count(self) -> None:
         self._by_attempt, self._by_tenant = Counter(), Counter()

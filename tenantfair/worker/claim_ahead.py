@@ -55,7 +55,6 @@ class ClaimAhead:
         self._lap_end: tuple[int, int] | None = None
 
     def __len__(self) -> int:
-        """Return how many leases wait."""
         return len(self._waiting)
 
     @property
@@ -71,7 +70,6 @@ class ClaimAhead:
             return max(pool.size + allowance - taken, 0)
 
     def note_claim(self, call: Call, seconds: float) -> None:
-        """Note a claim that took `seconds`."""
         with self._lock:
             self._claim_seconds += (min(seconds, _LONGEST_SHORT_RUN) - self._claim_seconds) / 4
             if self._owes_turns:
@@ -97,7 +95,6 @@ class ClaimAhead:
             self._last_end = self._clock()
 
     def add(self, leases: Iterable[HeldLease]) -> None:
-        """Let `leases` wait for threads."""
         now = self._clock()
         with self._lock:
             tenants = {held.lease.tenant_id for _, held in self._waiting}
@@ -117,7 +114,6 @@ class ClaimAhead:
             return None
 
     def take_overdue(self) -> list[HeldLease]:
-        """Call `take_all()` if a lease has waited too long."""
         with self._lock:
             is_overdue = self._longest_wait() > _PATIENCE_SECONDS
         return self.take_all() if is_overdue else []

@@ -34,7 +34,6 @@ _THREADS_PER_SMALL_RESERVE: Final = 7
 
 
 def worker_log(worker_id: str) -> EventLog:
-    """Return a log whose records name the worker."""
     return EventLog(logger, worker_id=worker_id)
 
 
@@ -142,7 +141,6 @@ class WorkerConfig(WorkerOptions):
 
     @property
     def has_several(self) -> bool:
-        """Whether the worker serves more than one database."""
         return len(self.aliases) > 1
 
     @property
@@ -163,7 +161,6 @@ class WorkerConfig(WorkerOptions):
 
     @property
     def wanted_reserve(self) -> int | str | None:
-        """The option `reserve`, or else the setting."""
         setting = self.settings.reserve if self.settings.has_tenants else 0
         return setting if self.reserve is None else self.reserve
 

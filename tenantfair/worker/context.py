@@ -49,7 +49,6 @@ class Context:
         self.supervised_at = time.monotonic()
 
     def notify(self, event: str, **facts: object) -> None:
-        """Call the worker's `on_event` observer, if it has one."""
         if self.config.on_event is None:
             return
         try:
@@ -91,7 +90,6 @@ class Activity:
                     self._tally.add_failure(outcome.lease.task_path, error_class)
 
     def count_poisoned(self, run: Poisoned) -> None:
-        """Count a poisoned run as a failure."""
         with self._lock:
             self._tally.add_failure(run.task_path, POISONED)
 

@@ -287,7 +287,6 @@ class Databases:
         self.stop_claiming()
 
     def stop_if_all_unfit(self) -> None:
-        """Stop claiming, and set `fatal`, if no database fits."""
         misfits = [state.misfit for state in self.states.values()]
         if None not in misfits:
             self.fatal = misfits[0]

@@ -17,7 +17,6 @@ class Freezes:
         self._last_ended_at = -math.inf
 
     def beat(self) -> None:
-        """Note that Python code runs."""
         now = time.monotonic()
         if now - self.beat_at > _SHORTEST_FREEZE:
             self._last_ended_at = now

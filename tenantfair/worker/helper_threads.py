@@ -64,7 +64,6 @@ class Helpers:
                 self._staff(lane)
 
     def wait(self, seconds: float) -> None:
-        """Wait until all calls have ended, for `seconds` at most."""
         with self._changed:
             self._changed.wait_for(lambda: not any(lane.threads for lane in self._lanes.values()), seconds)
 

@@ -95,7 +95,8 @@ class JobQueue(Generic[T]):
                     if self._has_room():
                         return self._pop(thread)
                     if (left := self._due_at - self._clock()) <= 0:
-                        self._note_stall()
+                        self._stalls += 1
+                        del self._running[next(iter(self._running))]  # the oldest job gives up its place
                         return self._pop(thread)
                     if self._watcher is None:
                         self._watcher, seconds = thread, left
@@ -115,7 +116,6 @@ class JobQueue(Generic[T]):
             self._forecasts[task_path].note(cpu_seconds, seconds)
 
     def take_all(self) -> list[T]:
-        """Remove and return the jobs, without waiting."""
         with self._lock:
             jobs = [job for job, _ in self._jobs]
             self._jobs.clear()
@@ -130,11 +130,6 @@ class JobQueue(Generic[T]):
         while self._running and self._running[oldest := next(iter(self._running))][0] < since:
             del self._running[oldest]
         return self._stalls > 1 or sum(load for _, load in self._running.values()) < _FULL_LOAD
-
-    def _note_stall(self) -> None:
-        """Give the place of the oldest job to the next."""
-        self._stalls += 1
-        del self._running[next(iter(self._running))]
 
     def _pop(self, thread: int) -> T:
         job, task_path = self._jobs.popleft()

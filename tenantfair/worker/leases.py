@@ -200,12 +200,10 @@ class HeldLeases:
         self.drop(held)
 
     def to_renew(self) -> list[HeldLease]:
-        """Return the leases that are not known to be lost."""
         with self._changed:
             return [held for held in self._held.values() if not held.monitor.lost.is_set()]
 
     def tokens(self) -> list[UUID]:
-        """Return the claim tokens of all leases."""
         with self._changed:
             return list(self._held)
 

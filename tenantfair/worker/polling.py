@@ -66,7 +66,6 @@ class PollSchedule:
         self.again_at = min(self.again_at, notified_at + hesitation)
 
     def next_at(self, now: float, *, is_requested: bool) -> float:
-        """Return when the next poll is due."""
         return min(max(now if is_requested else self.again_at, self.earliest), self.latest)
 
     def take_requests(self, now: float, notified_at: float | None) -> None:

@@ -59,7 +59,6 @@ class ThreadPool:
 
     @property
     def is_busy(self) -> bool:
-        """Whether any thread has a task."""
         return self.idle < self.size
 
     def withhold(self, count: int) -> None:
@@ -126,7 +125,6 @@ class ThreadPool:
         return served
 
     def _enter(self, share: ThreadShare) -> None:
-        """Let a share compete for threads, unless it does already."""
         if share not in self._reserved and share not in self._line:
             self._line.append(share)
 

@@ -31,9 +31,18 @@ class Runtime:
     def __init__(
         self, databases: Databases, state: DatabaseState, executor: Executor, table: LeaseTable | None
     ) -> None:
-        self.config = state.config
-        watchdog = _make_watchdog(state, table)
-        self.context = context = Context(databases, state, watchdog)
+        self.config = config = state.config
+        self._watchdog = Watchdog(
+            rows=config.most_leases,
+            interval=config.settings.heartbeat_seconds,
+            params=lambda: state.connections.params(config.using),
+            session_settings=state.connections.session_settings,
+            deadline_seconds=state.connections.deadline_seconds / 2,
+            table=table,
+            supervisor=config.supervisor_pid,
+            worker_id=config.worker_id,
+        )
+        self.context = context = Context(databases, state, self._watchdog)
         self.heartbeat = Heartbeat(context)
         self.completer = Completer(context)
         self.completer.large = large = LargeCompleter(context)
@@ -58,7 +67,6 @@ class Runtime:
         ]
 
     def start(self) -> None:
-        """Start the watchdog process and all threads."""
         self.context.state.is_served = True
         self._check_watchdog()
         for service in (*self._services, self.reporter):
@@ -131,8 +139,7 @@ class Runtime:
             self.context.announcements.cancel()
             message = "The worker stops, and drops %d signals about expired or poisoned runs"
             self.context.log.warning("signals_dropped", message, dropped)
-        if self.context.watchdog:
-            self.context.watchdog.stop()
+        self._watchdog.stop()
         self.reporter.finish(is_clean=is_clean)
 
     @property
@@ -142,20 +149,5 @@ class Runtime:
         return is_down and not self.context.threads.is_claiming
 
     def _check_watchdog(self) -> None:
-        if self.context.watchdog:
-            with self.config.naming_database():
-                self.context.watchdog.ensure_running()
-
-
-def _make_watchdog(state: DatabaseState, table: LeaseTable | None) -> Watchdog:
-    config, connections = state.config, state.connections
-    return Watchdog(
-        rows=config.most_leases,
-        interval=config.settings.heartbeat_seconds,
-        params=lambda: connections.params(config.using),
-        session_settings=connections.session_settings,
-        deadline_seconds=connections.deadline_seconds / 2,
-        table=table,
-        supervisor=config.supervisor_pid,
-        worker_id=config.worker_id,
-    )
+        with self.config.naming_database():
+            self._watchdog.ensure_running()

@@ -121,11 +121,7 @@ class Worker:
                 _refuse_open_transaction(alias)
                 # Before anything is connected: another driver would reject our connection options.
                 Database(alias).require_postgresql()
-            preflight.check_schemas()
-            preflight.check_libraries(self.config)
-            preflight.check_interpreter()
-            preflight.check_keys(self.config)
-            preflight.check_lease(self.config)
+            preflight.check_project(self.config)
             preflight.check_pools(self.config)
             preflight.check_queues(self.config)
             preflight.check_reserve(self._whole)
@@ -165,7 +161,6 @@ class Worker:
 
     @property
     def is_asked_to_stop(self) -> bool:
-        """Whether a signal or `stop()` has asked the worker to end."""
         return self._requests.count > 0
 
     @property
@@ -183,7 +178,6 @@ class Worker:
 
     @property
     def tasks_left(self) -> int | None:
-        """How many more tasks `max_tasks` allows."""
         return self._databases.pool.tasks_left
 
     @property
@@ -247,7 +241,6 @@ class Worker:
             self._check_memory()
 
     def _start_ready(self) -> None:
-        """Start to serve the databases that have become ready."""
         config = self.config
         ready = [state for state in self._databases.states.values() if state.is_ready and not state.is_served]
         if ready and not self._runtimes:
@@ -382,7 +375,7 @@ class Worker:
     def _wait_until_drained(self, seconds: float) -> bool:
         """Wait for the claims in flight and the last lease; return False if that takes over `seconds`."""
         deadline = time.monotonic() + seconds
-        return all(runtime.wait_until_drained(_until(deadline)) for runtime in self._runtimes)
+        return all(runtime.wait_until_drained(deadline - time.monotonic()) for runtime in self._runtimes)
 
     def _is_held_up(self) -> bool:
         """Return whether all tasks ended long ago, and the drain waits only for databases that are away."""
@@ -464,8 +457,8 @@ class Worker:
         if self._metrics_server:
             self._metrics_server.stop()
         deadline = time.monotonic() + seconds
-        have_ended = [self._executor.stop(_until(deadline))]
-        have_ended += [runtime.join(_until(deadline)) for runtime in self._runtimes]
+        have_ended = [self._executor.stop(deadline - time.monotonic())]
+        have_ended += [runtime.join(deadline - time.monotonic()) for runtime in self._runtimes]
         metrics.increment("tenantfair_worker_events_total", event="stopped")
         return all(have_ended)
 
@@ -481,10 +474,6 @@ class Worker:
             runtime.finish(is_clean=is_clean)
         for runtime in self._runtimes:
             runtime.reporter.wait_until_finished()
-
-
-def _until(deadline: float) -> float:
-    return max(0.0, deadline - time.monotonic())
 
 
 def _refuse_open_transaction(alias: str) -> None:

@@ -99,7 +99,6 @@ class Availability:
             running.disconnect_waiting(self._database.alias)
 
     def succeeded(self, thread: str) -> None:
-        """Note that the worker's thread `thread` has done its work."""
         self._answered_at = time.monotonic()
         if thread not in self._failing:
             return

@@ -128,7 +128,6 @@ class WorkerConnections:
         return _installed(self._wrapper(alias or self.alias, server_options))
 
     def shared(self) -> SharedConnection:
-        """Return a new connection for several threads."""
         return SharedConnection(lambda: self._wrapper(self.alias), self.deadline_seconds, self.patience)
 
     def for_project(self, alias: str) -> AbstractContextManager[BaseDatabaseWrapper]:

@@ -64,7 +64,6 @@ class LoopAttempt:
         self._on_end = on_end
 
     def give_back(self) -> None:
-        """Release the lease instead of beginning."""
         self._conclude(self._held, Released(self._held.lease, started=False), 0.0)
         self._on_end(self)
 

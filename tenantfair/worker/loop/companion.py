@@ -37,7 +37,6 @@ class Companion(Executor):
 
     @property
     def has_thread(self) -> bool:
-        """Whether its thread runs."""
         return self._jobs is not None
 
     @property

@@ -78,7 +78,6 @@ class Host:
         return True
 
     def give_back_unstarted(self) -> None:
-        """Give back the leases that the loop has not taken yet."""
         for attempt in self._take_unstarted():
             attempt.give_back()
 

@@ -52,11 +52,9 @@ class SharedLoop(asyncio.SelectorEventLoop):
         return super().call_soon(self._take_turn, callback, *args, context=context)
 
     def call_soon_threadsafe(self, callback: Any, *args: Any, context: Any = None) -> asyncio.Handle:  # type: ignore[override]
-        """Schedule `callback` as a turn of its guest, from any thread."""
         return super().call_soon_threadsafe(self._take_turn, callback, *args, context=context)
 
     def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> asyncio.TimerHandle:  # type: ignore[override]
-        """Schedule `callback` as a later turn of its guest."""
         return super().call_at(when, self._take_turn, callback, *args, context=context)
 
     def _take_turn(self, callback: Callable[..., object], *args: Any) -> None:
@@ -120,7 +118,6 @@ class SharedLoop(asyncio.SelectorEventLoop):
         self._job_runners[guest] = run_job
 
     def dismiss(self, guest: Guest) -> None:
-        """Note no more tasks and turns of `guest`."""
         del self._tasks[guest], self._job_runners[guest]
 
     async def wait_for_tasks(self, guest: Guest) -> None:

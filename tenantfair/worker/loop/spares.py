@@ -42,5 +42,4 @@ class Spares:
         return Context().run(SharedCaches)
 
     def return_caches(self, caches: SharedCaches) -> None:
-        """Keep `caches` for the next attempt."""
         self._caches.append(caches)

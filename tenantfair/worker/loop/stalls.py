@@ -78,7 +78,6 @@ class Stalls:
             self._round_parts.clear()
 
     def note_block(self) -> None:
-        """Note that the present turn was found to block the loop."""
         self.blocked_at = time.monotonic()
 
     def delay_of(self, guest: Guest) -> float:

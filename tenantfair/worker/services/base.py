@@ -47,7 +47,6 @@ class Service(ABC):
         self._shared = connection
 
     def start(self) -> None:
-        """Start the thread."""
         self._thread.start()
 
     def wake(self) -> None:
@@ -66,12 +65,10 @@ class Service(ABC):
 
     @property
     def is_alive(self) -> bool:
-        """Whether the thread runs."""
         return self._thread.is_alive()
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the service has been asked to stop."""
         return self._wakeup.is_stopped
 
     def run(self) -> None:
@@ -117,7 +114,6 @@ class Service(ABC):
             self._on_error(error)
 
     def _count_failure(self) -> bool:
-        """Count a failed step, and return whether to log it."""
         self._failures += 1
         return is_logged(self._failures)
 

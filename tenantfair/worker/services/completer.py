@@ -120,12 +120,10 @@ class Completer(Service):
         self.large: LargeCompleter | None = None
 
     def conclude(self, held: HeldLease, outcome: Outcome, seconds: float) -> None:
-        """Call `put()`, unless `held` has been given an outcome already."""
         if held.conclude():
             self.put(held, outcome, seconds)
 
     def give_back(self, held: HeldLease) -> None:
-        """Release a lease whose task has not started."""
         self.conclude(held, Released(held.lease, started=False), 0.0)
 
     def requeue(self, leases: Iterable[HeldLease]) -> None:

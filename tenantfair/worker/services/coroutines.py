@@ -62,7 +62,6 @@ class Coroutines:
             in_thread(self._import, held.lease)
 
     def give_back_unstarted(self) -> None:
-        """Give back the leases that wait for an import or for the loop."""
         with self._lock:
             waiting, self._importing = self._importing, {}
         for jobs in waiting.values():
@@ -91,17 +90,12 @@ class Coroutines:
             with self._lock:
                 waiting = self._importing.pop(path, [])
             for held, completer in waiting:
-                self._launch_imported(held, completer, self._to_loop if is_for_loop else self._to_thread)
-
-    def _launch_imported(
-        self, held: HeldLease, completer: Completer, launch: Callable[[HeldLease, Completer], None]
-    ) -> None:
-        try:
-            launch(held, completer)
-        except (RuntimeError, OSError):  # the system has no thread or no file descriptor
-            lease, message = held.lease, "Run %s could not be started and is released"
-            self.log.error("launch_failed", message, lease.run_id, exc_info=True, **run_facts(lease))
-            completer.give_back(held)
+                try:
+                    (self._to_loop if is_for_loop else self._to_thread)(held, completer)
+                except (RuntimeError, OSError):  # the system has no thread or no file descriptor
+                    message, facts = "Run %s could not be started and is released", run_facts(held.lease)
+                    self.log.error("launch_failed", message, held.lease.run_id, exc_info=True, **facts)
+                    completer.give_back(held)
 
     def _to_loop(self, held: HeldLease, completer: Completer) -> None:
         guest = Guest(held, completer.context)

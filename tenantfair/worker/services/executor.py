@@ -19,7 +19,6 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -65,14 +64,6 @@ class _Job(NamedTuple):
         return tenant_id is not None and tenant_id == other.held.lease.tenant_id and self.using == other.using
 
 
-@dataclass(slots=True)
-class _Slot:
-    """What a thread hands to the thread that replaces it."""
-
-    number: int
-    caches: SharedCaches = field(default_factory=SharedCaches)
-
-
 class Executor:
     """Runs the leases of all databases in the order of their launch, and starts threads as needed."""
 
@@ -109,7 +100,7 @@ class Executor:
     def _to_thread(self, held: HeldLease, completer: Completer) -> None:
         with self._lock:
             if self._jobs == len(self._threads):
-                self._threads.append(self._start(len(self._threads)))
+                self._threads.append(self._start(len(self._threads), caches=None, first=None))
             self._jobs += 1
         self._unstarted.add(_Job(held, completer), held.lease.task_path)
 
@@ -120,7 +111,6 @@ class Executor:
         self._idle.discard()
 
     def give_back_unstarted(self) -> None:
-        """Give back the leases that no thread has taken yet."""
         for held, completer in self._unstarted.take_all():
             completer.give_back(held)
         self._coroutines.give_back_unstarted()
@@ -146,10 +136,10 @@ class Executor:
                 thread.join(left)
         return True
 
-    def _start(self, number: int, slot: _Slot | None = None, first: _Job | None = None) -> threading.Thread:
+    def _start(self, number: int, caches: SharedCaches | None, first: _Job | None) -> threading.Thread:
         thread = threading.Thread(
             target=self._main,
-            args=[self._work, number, slot, first],
+            args=[self._work, number, caches, first],
             name=f"tenantfair-task-{number + 1}",
             daemon=True,
         )
@@ -167,25 +157,25 @@ class Executor:
             raise
 
     @leftovers.watching()
-    def _work(self, number: int, slot: _Slot | None, first: _Job | None) -> None:
+    def _work(self, number: int, caches: SharedCaches | None, first: _Job | None) -> None:
         watch = ThreadLocalWatch()
-        slot = slot or _Slot(number)
+        caches = caches or SharedCaches()
         job = first or self._unstarted.take(number)
         while job is not None:
             if has_running_loop() and job.held.lease.task_path not in self._leave_loops:
-                is_fit = self._run_beside(job, slot)
+                is_fit = self._run_beside(job, caches)
             else:
                 # Without a thread-local, no later task could find what the loop belongs to.
-                is_fit = self._run_here(job, slot) and not (has_running_loop() and watch.is_clean())
+                is_fit = self._run_here(job, caches) and not (has_running_loop() and watch.is_clean())
             previous, job = job, self._unstarted.take(number)
             if job is not None and not (is_fit and (job.has_tenant_of(previous) or watch.is_clean())):
-                self._hand_over(slot, job)
+                self._hand_over(number, caches, job)
                 return
 
-    def _run_here(self, job: _Job, slot: _Slot) -> bool:
+    def _run_here(self, job: _Job, caches: SharedCaches) -> bool:
         """Run a job, and return whether this thread may run another."""
         with self._config.naming_database(job.using):
-            outcome = self._run(job, slot)
+            outcome = self._run(job, caches)
         if outcome is None or not has_running_loop():
             return outcome is not None
         self._leave_loops.add(job.held.lease.task_path)
@@ -193,10 +183,12 @@ class Executor:
         has_failed = isinstance(outcome, Failed | Retry) or job.held.monitor.control.is_asked
         return bool(os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE")) and not has_failed
 
-    def _run_beside(self, job: _Job, slot: _Slot) -> bool:
+    def _run_beside(self, job: _Job, caches: SharedCaches) -> bool:
         """Run a job in a new thread, and wait for it. Return False if the system has none."""
         name = threading.current_thread().name
-        thread = threading.Thread(target=self._main, args=[self._run_here, job, slot], name=name, daemon=True)
+        thread = threading.Thread(
+            target=self._main, args=[self._run_here, job, caches], name=name, daemon=True
+        )
         try:
             thread.start()
         except RuntimeError:
@@ -207,12 +199,12 @@ class Executor:
         thread.join()
         return True
 
-    def _hand_over(self, slot: _Slot, job: _Job) -> None:
-        """Start a new thread for `slot` and `job`. If the system has none, give the lease back."""
+    def _hand_over(self, number: int, caches: SharedCaches, job: _Job) -> None:
+        """Start a new thread for slot `number` and `job`. If the system has none, give the lease back."""
         try:
             # Under the lock, or the new thread could be replaced in turn before it is listed.
             with self._lock:
-                self._threads[slot.number] = self._start(slot.number, slot, job)
+                self._threads[number] = self._start(number, caches, job)
         except RuntimeError:
             # The job stays counted, because its slot has no thread from now on.
             lease = job.held.lease
@@ -220,14 +212,14 @@ class Executor:
             self.log.error("launch_failed", message, lease.run_id, **run_facts(lease))
             job.completer.give_back(job.held)
 
-    def _run(self, job: _Job, slot: _Slot) -> Outcome | None:
+    def _run(self, job: _Job, caches: SharedCaches) -> Outcome | None:
         """Give the lease its outcome, and return it; None if the worker's own code has failed here."""
         held, started, cpu_before = job.held, time.monotonic(), time.thread_time()
         outcome: Outcome = Retry(held.lease, _LOST)
         try:
             with closing(TaskSessions(self._idle, held.lease, held.monitor.control, self._turns)) as sessions:
                 sessions.open()
-                outcome = self._attempt(job, slot)
+                outcome = self._attempt(job, caches)
             if held.harm is not None:
                 job.completer.context.marks.add(held.lease, held.harm)
         except BaseException as error:  # the last resort: the lease must get an outcome
@@ -251,7 +243,7 @@ class Executor:
             allocator.note_task_end()
         return outcome
 
-    def _attempt(self, job: _Job, slot: _Slot) -> Outcome:
+    def _attempt(self, job: _Job, caches: SharedCaches) -> Outcome:
         held = job.held
         # Another framework looks at the arguments before it is decided where its task runs.
         if (
@@ -271,6 +263,6 @@ class Executor:
             using=job.using,
             worker_id=self._config.worker_id,
             monitor=held.monitor,
-            caches=slot.caches,
+            caches=caches,
         )
         return leftovers.ending(held.monitor.control, attempt)

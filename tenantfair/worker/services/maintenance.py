@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
@@ -322,7 +322,6 @@ class Retention:
         return self._round is not None
 
     def collect(self) -> None:
-        """Forget the round if it has ended, and raise its error."""
         if self._round is not None and self._round.done():
             ended, self._round = self._round, None
             ended.result()
@@ -407,12 +406,7 @@ class Forwarder:
             )
 
     def _send(self, routes: Sequence[Route]) -> None:
-        with self._watched_connections():
-            forwarding.forward(routes)
-
-    @contextmanager
-    def _watched_connections(self) -> Iterator[None]:
-        """Install a connection to each database. Break all if no statement begins within one deadline."""
+        """Forward on a connection to each database. Break all if no statement begins within one deadline."""
         deadlines: list[Deadline] = []
 
         def renew(execute: Callable[..., Any], *arguments: Any) -> Any:
@@ -426,4 +420,4 @@ class Forwarder:
                 stack.enter_context(connection.execute_wrapper(renew))
                 session = partial(getattr, connection, "connection")
                 deadlines.append(stack.enter_context(Deadline(session, self._connections.deadline_seconds)))
-            yield
+            forwarding.forward(routes)

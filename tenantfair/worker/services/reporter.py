@@ -81,7 +81,6 @@ class Reporter(Service):
         self.stop()
 
     def wait_until_finished(self) -> None:
-        """Wait briefly for the last report."""
         self.join(self._finish_by - time.monotonic())
 
     def _pause(self) -> float:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import socket
 import sys
@@ -22,10 +21,7 @@ from tenantfair.db.tenant_schemas import version_problem
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.execution.sessions import pools
 from tenantfair.monitoring.findings.connections import WorkerSize, shortage
-from tenantfair.telemetry.logs import EventLog
-from tenantfair.worker.config import WorkerConfig
-
-log = EventLog(logging.getLogger("tenantfair.worker"))
+from tenantfair.worker.config import WorkerConfig, worker_log
 
 _SHORTEST_SAFE_LEASE: Final = 15
 
@@ -72,26 +68,26 @@ def check_task_processes(config: WorkerConfig) -> None:
         _warn(config, "POOL is 'processes', but a worker inside a debugger or another program uses threads")
 
 
-def check_libraries(config: WorkerConfig) -> None:
-    """Warn of undocumented names that a library has lost, since a worker runs no system checks."""
-    for problem in internals.describe_missing():
-        _warn(config, problem)
+def check_project(config: WorkerConfig) -> None:
+    """Warn of lost names in libraries, unknown keys and a short lease, since a worker runs no system checks.
 
-
-def check_interpreter() -> None:
-    """Raise `ConfigurationError` for green threads."""
-    if (library := socket.socket.__module__.partition(".")[0]) in ("gevent", "eventlet"):
-        raise ConfigurationError(
-            f"{library} has patched this process, which breaks task processes. Patch only your web processes"
-        )
-
-
-def check_schemas() -> None:
-    """Raise `ConfigurationError` if tasks would ignore or mix the schemas of django-tenants."""
+    Raises `ConfigurationError` for green threads, or if tasks would ignore or mix django-tenants' schemas.
+    """
     if problem := version_problem():
         raise ConfigurationError(problem)
     if problem := schema_problem():
         raise ConfigurationError(f"{problem}. {USE_SCHEMAS}")
+    for problem in internals.describe_missing():
+        _warn(config, problem)
+    if (library := socket.socket.__module__.partition(".")[0]) in ("gevent", "eventlet"):
+        raise ConfigurationError(
+            f"{library} has patched this process, which breaks task processes. Patch only your web processes"
+        )
+    for problem in frameworks.ignored_keys():
+        _warn(config, problem)
+    if (seconds := config.settings.lease_seconds) < _SHORTEST_SAFE_LEASE:
+        message = "LEASE_SECONDS is %d, so a short delay can make two attempts overlap. Set it to %d or more"
+        worker_log(config.worker_id).warning("lease_short", message, seconds, _SHORTEST_SAFE_LEASE)
 
 
 def check_frameworks(config: WorkerConfig) -> None:
@@ -99,19 +95,6 @@ def check_frameworks(config: WorkerConfig) -> None:
     for framework in frameworks.enabled().values():
         for problem in framework.missing_names():
             _warn(config, problem)
-
-
-def check_keys(config: WorkerConfig) -> None:
-    """Warn of unknown keys in the settings, since a worker runs no system checks."""
-    for problem in frameworks.ignored_keys():
-        _warn(config, problem)
-
-
-def check_lease(config: WorkerConfig) -> None:
-    """Warn of a lease that a short stall can outlast."""
-    if (seconds := config.settings.lease_seconds) < _SHORTEST_SAFE_LEASE:
-        message = "LEASE_SECONDS is %d, so a short delay can make two attempts overlap. Set it to %d or more"
-        log.warning("lease_short", message, seconds, _SHORTEST_SAFE_LEASE, worker_id=config.worker_id)
 
 
 def check_pools(config: WorkerConfig) -> None:
@@ -190,4 +173,4 @@ def check_server(config: WorkerConfig) -> None:
 
 
 def _warn(config: WorkerConfig, problem: str) -> None:
-    log.warning("settings_doubtful", "Check the settings: %s", problem, worker_id=config.worker_id)
+    worker_log(config.worker_id).warning("settings_doubtful", "Check the settings: %s", problem)

@@ -65,7 +65,6 @@ class Report:
     phase: Phase | None = None
 
     def tables(self, descriptor: int) -> dict[str, LeaseTable]:
-        """Return the worker's lease tables in this file, by alias."""
         return {alias: LeaseTable(descriptor, self.rows, index) for index, alias in enumerate(self.aliases)}
 
 

@@ -17,7 +17,6 @@ from tenantfair.worker.config import logger as worker_logger
 
 @contextmanager
 def showing(verbosity: int) -> Iterator[None]:
-    """Show as much as `verbosity` asks for."""
     config = settings.LOGGING  # another LOGGING_CONFIG may take a path
     if config and isinstance(config, dict) and config.get("disable_existing_loggers", True):
         # That reaches ours if the settings import them, or if Django is set up twice.

@@ -78,7 +78,6 @@ class Reloader:
         self._watcher_end = self._watcher_end or SystemExit()
 
     def wait(self, is_stopped: Callable[[], object]) -> None:
-        """Wait for a signal or a change of code, or until `is_stopped()`."""
         while not (self._requests or is_stopped()):
             self._signals.wait(_POLL_SECONDS)
 

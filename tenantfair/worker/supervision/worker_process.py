@@ -82,7 +82,6 @@ class WorkerProcess:
         return worker.drain_deadline or time.monotonic() + worker.config.drain_timeout
 
     def run(self, worker: Worker) -> int:
-        """Run `worker` and return its exit code."""
         # With many CPU-bound tasks, a service thread waits this long for the GIL behind each of them.
         sys.setswitchinterval(min(sys.getswitchinterval(), _SWITCH_SECONDS))
         if self.is_supervised and worker.config.event_loop:

@@ -93,7 +93,6 @@ def _trim() -> None:
 
 
 def _is_tuned() -> bool:
-    """Return whether the environment sets any of malloc's parameters."""
     has_variable = any(name.startswith("MALLOC_") for name in os.environ)
     return has_variable or "glibc.malloc." in os.environ.get("GLIBC_TUNABLES", "")
 

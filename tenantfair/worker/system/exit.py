@@ -52,7 +52,9 @@ def exit_now(
         # A task's thread may hold the lock of a log handler or of a stream for ever.
         call_later(_GRACE_SECONDS, lambda: end(code))
         leftovers.kill_all()
-        kill_children()
+        for child in multiprocessing.active_children():  # with those of process pools
+            with suppress(OSError, ValueError):  # it has ended just now
+                child.kill()
         if last is not None:
             last()
         logging.shutdown()
@@ -140,13 +142,6 @@ def run_exit_hooks(*, joins_threads: bool = True) -> None:
     if joins_threads:
         getattr(threading, "_shutdown", lambda: None)()
     getattr(atexit, "_run_exitfuncs", lambda: None)()
-
-
-def kill_children() -> None:
-    """Kill the processes that tasks have started through `multiprocessing`, process pools included."""
-    for child in multiprocessing.active_children():
-        with suppress(OSError, ValueError):  # it has ended just now
-            child.kill()
 
 
 def seconds_left(deadline: float) -> float:

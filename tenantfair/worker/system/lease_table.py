@@ -63,7 +63,6 @@ class LeaseTable:
         self._write(_ROWS + row * _ROW.size + _IDS.size, _STATE.pack(deadline, group))
 
     def rows(self) -> list[Row]:
-        """Return all leases."""
         return [
             Row(UUID(bytes=run_id), UUID(bytes=token), deadline, group)
             for run_id, token, deadline, group in _ROW.iter_unpack(self._memory[_ROWS:])

@@ -13,7 +13,6 @@ _MARGIN_BYTES: Final = 2 << 20
 
 
 def resident_bytes() -> int:
-    """Return the resident set size."""
     return psutil.Process().memory_info().rss
 
 

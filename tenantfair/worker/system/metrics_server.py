@@ -42,7 +42,6 @@ class MetricsServer:
         return self._server.server_port
 
     def stop(self) -> None:
-        """Stop answering and release the port."""
         self._server.shutdown()
         self._server.server_close()
 
@@ -93,7 +92,6 @@ class Workers(Collector):
 
 
 def without_samples(family: Metric) -> Metric:
-    """Return an empty family of the same name and type."""
     return Metric(family.name, str(family.documentation), family.type, family.unit)
 
 

@@ -48,7 +48,6 @@ class ProjectCollector(Collector):
         return []
 
     def collect(self) -> list[Metric]:
-        """Return the families whose names are not ours."""
         (reading,) = self._readings.take([0], _WAIT_SECONDS).values()
         if reading.done() and not reading.exception():
             return reading.result()

@@ -39,7 +39,6 @@ class ReserveBoard:
         self._numbers = memoryview(mmap.mmap(descriptor, size)).cast("d")
 
     def read(self) -> ReserveState:
-        """Return what the reserve last wrote."""
         return ReserveState(bool(self._numbers[_IS_IDLE]), self._numbers[_STORED_AT])
 
     def write(self, state: ReserveState) -> None:

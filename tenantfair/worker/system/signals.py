@@ -17,7 +17,7 @@ import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from time import monotonic
-from types import FrameType, TracebackType
+from types import FrameType
 from typing import Any, Final, Self
 
 _CHILD_HANDLERS: Final[Mapping[int, Any]] = {
@@ -89,9 +89,7 @@ class StopRequests:
         """Handle the signals from now on, and return their previous handlers."""
         return {number: signal.signal(number, self._handle) for number in _SIGNALS}
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         for number, handler in self._previous.items():
             # An idle worker may have drained before the repeat arrives.
             may_repeat = self._last.is_repeated_by(number)
@@ -126,7 +124,6 @@ class StopRequests:
                 pass
 
     def close(self) -> None:
-        """Close the pipe."""
         # A late poke must not reach a file that has reused the descriptor.
         reader, writer, self._writer = self.reader, self._writer, -1
         os.close(reader)

@@ -26,8 +26,6 @@ from tenantfair.worker.system.commands import without_project
 from tenantfair.worker.system.lease_table import ALIVE_AT, RENEWED_AT, LeaseTable
 from tenantfair.worker.system.shared_files import open_shared_file
 
-logger = logging.getLogger("tenantfair.worker")
-
 
 class Watchdog:
     """Starts the watchdog process and writes its table: a supervisor's, or else a new one of `rows`."""
@@ -49,7 +47,7 @@ class Watchdog:
         self._session_settings = dict(session_settings or {})
         self._deadline_seconds = deadline_seconds
         self._supervisor = supervisor
-        self.log = EventLog(logger, worker_id=worker_id)
+        self.log = EventLog(logging.getLogger("tenantfair.worker"), worker_id=worker_id)
         self._process: subprocess.Popen[bytes] | None = None
         # The connection parameters last sent to the process, and when to compare them again.
         self._sent_params: dict[str, Any] = {}
@@ -76,7 +74,6 @@ class Watchdog:
 
     @property
     def pid(self) -> int | None:
-        """The process id of the running watchdog."""
         return self._process.pid if self._process is not None and self._process.poll() is None else None
 
     def ensure_running(self) -> None:

@@ -38,14 +38,13 @@ from tenantfair.runs.attempts.progress import Report
 from tenantfair.runs.outcomes import stripped
 from tenantfair.telemetry.logs import naming_database
 from tenantfair.worker.system import allocator
-from tenantfair.worker.system.exit import crash
+from tenantfair.worker.system.exit import STDERR, crash
 from tenantfair.worker.system.signals import StopRequests
 from tenantfair.worker.task_processes import messages
 from tenantfair.worker.task_processes.messages import Declined, Order, Request, Setup
 
 _CHECK_SECONDS: Final = 0.05
 _REPORT_SECONDS: Final = 0.25
-_STDERR: Final = 2
 
 
 class Child:
@@ -72,7 +71,7 @@ class Child:
         """Make attempts until the worker is done with this process."""
         setup, stops = self._setup, StopRequests()
         # After a fatal signal, the worker's output shows where the task was.
-        faulthandler.enable(file=_STDERR)
+        faulthandler.enable(file=STDERR)
         signal.signal(signal.SIGURG, lambda *_: None)
         threading.Thread(target=self._listen, name="tenantfair-link", daemon=True).start()
         with ExitStack() as stack:
@@ -165,7 +164,7 @@ class Child:
         if self._is_timed:
             # This timer needs no GIL.
             seconds = max(moment - time.monotonic(), 0.0) + messages.KILL_SECONDS
-            faulthandler.dump_traceback_later(seconds, exit=True, file=_STDERR)
+            faulthandler.dump_traceback_later(seconds, exit=True, file=STDERR)
         elif was_timed:
             faulthandler.cancel_dump_traceback_later()
         if self._is_timed or was_timed:

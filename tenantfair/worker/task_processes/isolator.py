@@ -148,7 +148,6 @@ class Isolator:
             self._pool.tend(is_draining=is_draining)
 
     def close(self) -> None:
-        """End the task processes."""
         if self._pool is not None:
             self._pool.close()
 

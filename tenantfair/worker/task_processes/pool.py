@@ -50,7 +50,6 @@ class TaskProcess:
     exit_code: int | None = None
 
     def kill(self) -> None:
-        """Kill the process and its group."""
         if self.launched is not None and not self.ended.is_set():
             self.launched.kill()
 

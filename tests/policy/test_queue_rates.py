@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 from django.core.management import call_command
+from django.db import connection
 from django.utils import timezone
 
 from tenantfair import claim, policy, runs
@@ -49,6 +50,20 @@ def test_each_tenant_has_its_own_rate_and_its_other_queues_go_on():
     assert started() == {"free": 2, "pro": 4}
     queue("free", 3)
     assert started() == {"free": 3}
+
+
+def test_a_tenants_priorities_do_not_multiply_the_reads_of_its_rate():
+    def reads(tenant, priorities):
+        for priority in priorities:
+            queue(tenant, 1, queue_name="sync", priority=priority)
+        count = "SELECT coalesce(pg_stat_get_xact_function_calls('tenantfair_queue_tokens'::regproc), 0)"
+        with connection.cursor() as cursor:
+            cursor.execute("SET LOCAL track_functions = 'pl'")
+            (before,) = cursor.execute(count).fetchone()
+            assert [started_in(seconds=1), started_in(seconds=1)] == [2, 0]
+            return cursor.execute(count).fetchone()[0] - before
+
+    assert 0 < reads("many", range(-100, 101)) <= reads("one", [0] * 201)
 
 
 def test_tokens_come_at_the_rate_and_waiting_runs_cause_no_claims():

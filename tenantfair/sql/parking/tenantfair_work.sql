@@ -40,27 +40,31 @@ CREATE OR REPLACE FUNCTION tenantfair_tenant_work(
 AS $tenantfair_tenant_work$
     SELECT
         true,
-        lane.queue_name,
+        queue.queue_name,
         lane.wake_at,
-        CASE WHEN lane.room = 0 THEN 'infinity' ELSE greatest(lane.wake_at, own.opens_at, lane.token_at) END,
+        CASE WHEN queue.room = 0 THEN 'infinity' ELSE greatest(lane.wake_at, own.opens_at, queue.token_at) END,
         CASE
-            WHEN own.reason = 'paused' OR p_policy.paused_queues ? lane.queue_name THEN 'paused'
-            WHEN lane.room = 0 THEN 'at_cap'
-            WHEN own.reason IS NULL AND lane.token_at > p_now THEN 'rate_limited'
+            WHEN own.reason = 'paused' OR p_policy.paused_queues ? queue.queue_name THEN 'paused'
+            WHEN queue.room = 0 THEN 'at_cap'
+            WHEN own.reason IS NULL AND queue.token_at > p_now THEN 'rate_limited'
             ELSE own.reason
         END,
         NULL::timestamptz
     FROM (SELECT * FROM tenantfair_admission(p_tenant, p_policy, p_now) OFFSET 0) AS own
     CROSS JOIN (
+        -- Grouped for the same reason as in tenantfair_queue_head.
         SELECT
-            lane.*,
+            lane.queue_name,
+            array_agg(lane.wake_at) AS due_times,
             tenantfair_queue_room(p_tenant.scope_key, lane.queue_name, p_policy) AS room,
             CASE WHEN p_policy.queue_rates ? lane.queue_name
                 THEN (tenantfair_queue_tokens(p_tenant.scope_key, lane.queue_name, p_policy, p_now)).opens_at
             END AS token_at
         FROM tenantfair_lanes(p_tenant.scope_key) AS lane
+        GROUP BY lane.queue_name
         OFFSET 0
-    ) AS lane
+    ) AS queue
+    CROSS JOIN LATERAL unnest(queue.due_times) AS lane (wake_at)
     UNION ALL
     SELECT
         false,

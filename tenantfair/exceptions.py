@@ -1,48 +1,4 @@
-"""Every error tenantfair raises on purpose.
-
-TenantFairError
-├── ConfigurationError          settings say something that cannot work
-│   └── UnknownDatabase         an alias outside TENANTFAIR["DATABASES"]; nothing was written
-├── DatabasesUnavailable        an action on all databases was done on some only
-├── PartlyEnqueued              `enqueue_many()` failed between the commits of two databases
-├── SchemaMismatch              the database is not the one this version needs
-├── ClaimUnavailable            nothing was claimed, nothing was changed; `reason` says why
-├── InvalidTenant (ValueError)  a tenant id that cannot name a scope
-├── InvalidPayload (ValueError) a value that JSON or PostgreSQL cannot hold
-├── InvalidRun (ValueError)     any other argument that cannot describe a run
-├── InvalidCap (ValueError)     a cap that is not an integer in 1..2147483647
-├── InvalidOption (ValueError)  a weight, rate, burst, parent, quota or queue name that cannot be set
-│   └── TenantMoved             the tenant's limits are on another database
-├── InvalidScanBudget (ValueError)
-├── InvalidVersion (ValueError) an expected_version that is not an integer in 0..2**63-1
-├── MoveRefused                 something stands in the way of a tenant's move
-├── NotInitialized              no default cap is stored yet
-├── InactiveEngine              the domain runs another admission mode
-├── StaleVersion                compare-and-set lost; nothing changed
-├── DoNotRetry                  raised by a task: its run fails without another attempt
-│   └── BatchPruned             a retried batch has lost members to pruning
-├── RetryAfter                  raised by a task: its attempt fails, and the next one waits as it says
-├── TaskTimeout (TimeoutError)  an attempt exceeded its time limit
-├── ProcessDied                 stored, never raised: the process of an isolated run ended without an outcome
-├── TransactionLeftOpen         a task ended with a transaction open; its writes were rolled back
-├── SchemaNotReady              a run is postponed, because its django-tenants schema lacks its tables
-├── RunPoisoned                 reported, never raised: a run was started too often without an outcome
-├── WaitRefused                 a wait in a task, or in a transaction that could hide the end or hold it up
-├── WaitTimeout (TimeoutError)  a run or a batch has not ended within a wait's timeout
-├── RunExpired                  stored, never raised: a run was cancelled because it did not start in time
-├── RunSuperseded               stored, never raised: another run does the work of a debounced run
-├── WorkerNotFound              no live worker has this id
-├── RunNotFound                 no run has this id
-│   └── BatchNotFound           no batch has this id
-├── BatchClosed                 the batch has ended or was cancelled; nothing was written
-├── RunExists                   a run with this id is already there; nothing was written
-├── BacklogFull                 an enqueue would take its tenant above its quota; nothing was written
-├── UniqueKeyTaken              a failed run cannot be retried while another run has its unique key
-├── UniqueKeyBusy               an enqueue gave up waiting for a key; also Django's OperationalError
-├── RunBusy                     another session holds the run's row, or its tenant's count
-├── RunNotActive                the run's state does not allow the operation
-└── StaleClaim                  the fence was lost; nothing was written
-"""
+"""Every error that tenantfair raises on purpose."""
 
 from __future__ import annotations
 
@@ -51,51 +7,6 @@ from typing import Any
 from uuid import UUID
 
 from django.db import OperationalError
-
-__all__ = [
-    "BacklogFull",
-    "BatchClosed",
-    "BatchNotFound",
-    "BatchPruned",
-    "ClaimUnavailable",
-    "ConfigurationError",
-    "DatabasesUnavailable",
-    "DoNotRetry",
-    "InactiveEngine",
-    "InvalidCap",
-    "InvalidOption",
-    "InvalidPayload",
-    "InvalidRun",
-    "InvalidScanBudget",
-    "InvalidTenant",
-    "InvalidVersion",
-    "MoveRefused",
-    "NotInitialized",
-    "PartlyEnqueued",
-    "ProcessDied",
-    "RetryAfter",
-    "RunBusy",
-    "RunExists",
-    "RunExpired",
-    "RunNotActive",
-    "RunNotFound",
-    "RunPoisoned",
-    "RunSuperseded",
-    "SchemaMismatch",
-    "SchemaNotReady",
-    "StaleClaim",
-    "StaleVersion",
-    "TaskTimeout",
-    "TenantFairError",
-    "TenantMoved",
-    "TransactionLeftOpen",
-    "UniqueKeyBusy",
-    "UniqueKeyTaken",
-    "UnknownDatabase",
-    "WaitRefused",
-    "WaitTimeout",
-    "WorkerNotFound",
-]
 
 
 class TenantFairError(Exception):

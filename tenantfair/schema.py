@@ -46,41 +46,10 @@ FUNCTIONS: Final = {
     for name, function in manifest.functions().items()
 }
 
-# The triggers by table and name, each with its timing. The next release can drop one that is left out.
+# The triggers by table and name, each with its timing.
 TRIGGERS: Final = {
-    "tenantfair_absorbed.tenantfair_debounce": "deferred",
-    "tenantfair_handover.tenantfair_place_freed": "",
-    "tenantfair_partition.tenantfair_drop_pause_end": "",
-    "tenantfair_partition.tenantfair_hold_ended": "",
-    "tenantfair_partition.tenantfair_partition_audit": "",
-    "tenantfair_partition.tenantfair_partition_audit_insert": "",
-    "tenantfair_partition.tenantfair_partition_changed": "",
-    "tenantfair_partition.tenantfair_partition_deleted": "",
-    "tenantfair_partition.tenantfair_partition_held": "",
-    "tenantfair_partition.tenantfair_partition_schedule": "",
-    "tenantfair_pending.tenantfair_pending_fold": "deferred",
-    "tenantfair_policy.tenantfair_policy_audit": "",
-    "tenantfair_policy.tenantfair_policy_changed": "",
-    "tenantfair_policy.tenantfair_queues_audit": "",
-    "tenantfair_policy.tenantfair_queues_changed": "",
-    "tenantfair_run.tenantfair_keyed_run_changed": "",
-    "tenantfair_run.tenantfair_keyed_run_inserted": "",
-    "tenantfair_run.tenantfair_run_cancelled": "",
-    "tenantfair_run.tenantfair_run_changed": "",
-    "tenantfair_run.tenantfair_run_deleted": "",
-    "tenantfair_run.tenantfair_run_ended": "",
-    "tenantfair_run.tenantfair_run_inserted": "",
-    "tenantfair_run.tenantfair_run_lost": "",
-    "tenantfair_run.tenantfair_run_truncate_guard": "",
-    "tenantfair_run.tenantfair_run_truncated": "",
-    "tenantfair_run.tenantfair_run_updated": "",
-    "tenantfair_run.tenantfair_run_updated_end": "",
-    "tenantfair_run.tenantfair_serial_run_changed": "",
-    "tenantfair_schedule.tenantfair_ring_truncated": "",
-    "tenantfair_schedule.tenantfair_schedule_guard_delete": "",
-    "tenantfair_schedule.tenantfair_schedule_guard_insert": "",
-    "tenantfair_schedule.tenantfair_schedule_guard_update": "",
-    "tenantfair_schedule.tenantfair_schedule_truncate_guard": "",
+    f"{definition.partition(' ON ')[2].split()[0]}.{name}": "deferred" if "DEFERRED" in definition else ""
+    for name, definition in manifest.triggers().items()
 }
 
 # The objects that the SQL files add to those of the models.

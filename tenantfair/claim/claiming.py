@@ -14,7 +14,7 @@ from django.db import DatabaseError
 from tenantfair import databases
 from tenantfair.claim.decode import another_shape, was_contended, with_payloads, without_zones
 from tenantfair.claim.engines import TenantFair, get_engine
-from tenantfair.claim.observe import Observation, summarize
+from tenantfair.claim.observe import observed, summarize
 from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Lease, Plan, Preference
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, prepared, sqlstates
@@ -67,7 +67,7 @@ def claim_due(
     """
     chosen = engine or get_engine()
     database = databases.default(using)
-    options: dict[str, Any] = {"now": now, "until": until}
+    options: dict[str, Any] = {"now": now}
     if (reserve := validate_reserve(reserve)) or queues is not None:
         if not isinstance(chosen, TenantFair):
             raise ConfigurationError('queues and a reserve need TENANTFAIR["ENGINE"] = "tenant_fair"')
@@ -97,7 +97,7 @@ def _claim_once(
     database: Database, engine: Engine, plan: Plan, demand: int, allow_in_transaction: bool, most: int | None
 ) -> ClaimBatch:
     connection = database.connection
-    with Observation(using=database.alias, engine=engine, demand=demand) as observation:
+    with observed(database.alias, engine, demand) as observation:
         own = connection.get_autocommit()
         if not own and not allow_in_transaction:
             raise ClaimUnavailable("open_transaction")
@@ -119,7 +119,7 @@ def _claim_once(
         if was_contended(answer) and not unflushed:
             batch = confirmed(database, batch)
         batch = _completed(database, batch, most)
-        observation.summary = summary
+        observation.update(summary)
         return batch
 
 

@@ -31,7 +31,6 @@ class TenantFair:
         demand: int,
         preference: Preference | None,
         now: datetime | None = None,
-        until: tuple[int, int] | None = None,
         queues: Sequence[str] | None = None,
         reserve: int = 0,
         ahead: bool = False,
@@ -71,15 +70,8 @@ class Legacy:
 
     name = "legacy"
 
-    def plan(
-        self,
-        *,
-        demand: int,
-        preference: Preference | None,
-        now: datetime | None = None,
-        until: tuple[int, int] | None = None,
-    ) -> Plan:
-        """Return the claim statement. It orders by age alone, so it ignores `preference` and `until`."""
+    def plan(self, *, demand: int, preference: Preference | None, now: datetime | None = None) -> Plan:
+        """Return the claim statement. It orders by age alone, so it ignores `preference`."""
         return Plan(load("legacy_claim"), {"now": now, "demand": demand})
 
     @known_shape

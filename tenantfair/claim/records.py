@@ -168,18 +168,8 @@ class Engine(Protocol):
 
     name: str
 
-    def plan(
-        self,
-        *,
-        demand: int,
-        preference: Preference | None,
-        now: datetime | None = None,
-        until: tuple[int, int] | None = None,
-    ) -> Plan:
-        """Return the statement that claims up to `demand` runs; `now=None` is the database's clock.
-
-        `until` is the argument of `claim_due`, which repeats the statement itself.
-        """
+    def plan(self, *, demand: int, preference: Preference | None, now: datetime | None = None) -> Plan:
+        """Return the statement that claims up to `demand` runs; `now=None` is the database's clock."""
 
     def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:
         """Turn the rows of one call into a batch. Raises `ClaimUnavailable` for an error row."""

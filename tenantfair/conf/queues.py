@@ -5,16 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from tenantfair.conf.values import (
-    MAX_CAP,
-)
+from tenantfair.conf.values import MAX_CAP
 from tenantfair.exceptions import InvalidOption
-from tenantfair.parsing.quantities import (
-    MAX_BURST,
-    is_integer,
-    rate_columns,
-    shown,
-)
+from tenantfair.parsing.quantities import MAX_BURST, is_integer, rate_columns, shown
 from tenantfair.parsing.spelling import unknown_keys
 
 

@@ -35,25 +35,8 @@ COUNT_LIMIT: Final = 500
 class Inspection:
     """One scope's cap and committed work, as one statement saw them. It holds no claim token.
 
-    `queued`, `admitted_ready` and `admitted_claimed` count healthy runs that are due or claimed; `debt` is
-    how many more runs are admitted than the cap allows; `unfinished` counts everything not finished, future,
-    waiting and poisoned runs included; `oldest_due_wait` is how long the first unclaimed run has been due.
-    `cap` is None until the domain is initialised, `ring_position` until the scope has a partition. Caps apply
-    in mode `tenant_fair` only. `queued_is_exact` is false where a `count_limit` made `queued` a lower bound.
-
-    `rate` and `burst` are those in force for the scope's own runs, and `paused` is its own pause. `held_by`
-    names the limit that keeps all its due work from starting, be it the scope's, its parent's, a queue's or
-    the domain's; `held_until` is when a rate next lets a run start. `parked` says that the scope has
-    unfinished runs and none can start now. For a parent, these three describe the whole group.
-
-    `max_backlog` is the quota in force for `unfinished`, or None if there is none. `paused_until` is the
-    end of its own pause, if that has one.
-
-    `queue_caps` has its cap in each queue of `QUEUE_CAPS`, and `admitted_by_queue` the runs that count
-    towards those. `inactive_queue_caps` has its overrides for queues that are not in `QUEUE_CAPS`.
-    `queue_rates` and `inactive_queue_rates` have the same for `QUEUE_RATES`, each with `rate` and `burst`.
-
-    `stopping` counts the cancelled runs whose tasks have yet to stop. They count towards the caps.
+    The manual describes the fields. `cap` is None until the domain is initialised, and `ring_position` until
+    the scope has a partition. For a parent, `held_by`, `held_until` and `parked` describe the whole group.
     """
 
     scope_key: str

@@ -244,7 +244,7 @@ def test_every_public_function_and_task_option_is_named() -> None:
     functions = {
         name
         for module in map(import_module, MODULES)
-        for name in module.__all__
+        for name in getattr(module, "__all__", ())
         if isfunction(getattr(module, name))
     }
     assert functions | set(signature(backend.task_options).parameters) <= named

@@ -409,29 +409,9 @@ def _converted(outcome: Outcome) -> Write:
             return _row(lease, "abandoned", error=_error(record), delay=outcome.wait())
 
 
-def _row(
-    lease: Lease,
-    kind: str,
-    *,
-    state: str | None = None,
-    result: str | None = None,
-    error: str | None = None,
-    due_at: datetime | None = None,
-    delay: timedelta | None = None,
-    consumed: int = 0,
-) -> Write:
-    return Write(
-        run_id=lease.run_id,
-        claim_token=lease.claim_token,
-        kind=kind,
-        checkpoint_seq=None if state is None else lease.checkpoint_seq,
-        saved_state=state,
-        result=result,
-        error=error,
-        due_at=due_at,
-        delay=delay,
-        consumed=consumed,
-    )
+def _row(lease: Lease, kind: str, *, state: str | None = None, **columns: Any) -> Write:
+    checkpoint_seq = None if state is None else lease.checkpoint_seq
+    return Write(lease.run_id, lease.claim_token, kind, checkpoint_seq, state, **columns)
 
 
 def _routed(row: Write, route: Route | None) -> Write:

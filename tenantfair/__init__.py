@@ -20,10 +20,10 @@ __version__ = "0.12.0"
 
 # Imported on first use, for the same reason. Type checkers read them from __init__.pyi.
 _LAZY = {
-    "task": "tenantfair.decorator",
+    "task": "tenantfair.tenant_task",
     "RunContext": "tenantfair.execution",
-    "metadata": "tenantfair.run_metadata",
-    "current_metadata": "tenantfair.run_metadata",
+    "metadata": "tenantfair.current.run_metadata",
+    "current_metadata": "tenantfair.current.run_metadata",
     "process_kind": "tenantfair.processes.process_kinds",
     "InvalidTask": "tenantfair.compat",
 }

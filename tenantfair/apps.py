@@ -55,7 +55,8 @@ class TenantFairConfig(AppConfig):
                 hook.load()()
 
     def ready(self) -> None:
-        from tenantfair import checks, compat, frameworks, metrics, policy, run_metadata, schema, tenants
+        from tenantfair import checks, compat, frameworks, metrics, policy, schema, tenants
+        from tenantfair.current import run_metadata
         from tenantfair.db import integrations, tenant_schemas
         from tenantfair.models import PeriodicTask
         from tenantfair.periodic.rows import validate_row

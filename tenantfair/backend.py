@@ -1,15 +1,7 @@
 """The `django.tasks` backend, which stores runs in the project's own PostgreSQL.
 
-    TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}
-
-| OPTIONS       | meaning                                                                                   |
-|---------------|-------------------------------------------------------------------------------------------|
-| `tenant`      | a callable without arguments, or its dotted path: the tenant of runs that are given none  |
-| `retry_limit` | how many attempts of a run may fail, instead of `TENANTFAIR["RETRY_LIMIT"]`               |
-| `database`    | the alias that holds the runs, instead of the tenant's database                           |
-
-A run's tenant is the one named by `using()`, else the one current by `tenant()`, else what the callable
-returns. A run without any is refused, unless the task that enqueues it has no tenant either.
+A run's tenant is the one named by `using()`, else the one current by `tenant()`, else what the option
+`tenant` returns. A run without any is refused, unless the task that enqueues it has no tenant either.
 
 `@task` imports this module, possibly before Django's app registry is ready: from an `apps.py`, or in the
 child of a process pool. So the modules that import models are imported by the methods that need them.
@@ -53,12 +45,12 @@ from tenantfair.conf.values import WITHOUT_TENANT
 from tenantfair.core import payloads
 from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_arguments_fit, takes_keyword
 from tenantfair.core.values import require_listed_queue, supports_priorities, task_priority
+from tenantfair.current.task_results import CURRENT, ResultOwner, RunResult, named_owner, results_of
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.db.transactions import has_broken_transaction
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
 from tenantfair.parsing.quantities import is_integer, shown
 from tenantfair.parsing.spelling import unknown_keys
-from tenantfair.task_results import CURRENT, ResultOwner, RunResult, named_owner, results_of
 from tenantfair.tenant_task import CALL_OPTIONS, TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import AnyTaskResult, Task, TaskResult, TaskResultDoesNotExist
-from tenantfair.task_results import CURRENT, ResultOwner
+from tenantfair.current.task_results import CURRENT, ResultOwner
 
 if TYPE_CHECKING:
     from tenantfair.runs.new import Enqueued, NewRun

@@ -1,33 +1,39 @@
-"""The task class of the backend: Django's `Task` with a tenant and with options.
+"""Defines tasks: Django's `Task` and `@task`, with a tenant and with options.
 
-`tenantfair.backend` exports these names. Like that module, this one imports no models.
+`tenantfair` and `tenantfair.backend` export these names. Like those modules, this one imports no models.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
-from functools import cache
+from functools import cache, partial
 from inspect import iscoroutinefunction
 from typing import (
     TYPE_CHECKING,
     Any,
     ClassVar,
+    Concatenate,
     Final,
+    Literal,
     ParamSpec,
+    Protocol,
     Self,
     TypeAlias,
     TypedDict,
     TypeVar,
     Unpack,
     cast,
+    overload,
 )
 
+from django.conf import global_settings, settings
 from django.utils.module_loading import import_string
 
-from tenantfair.compat import AnyTask, GenericTask, InvalidTask, Task, TaskResult
+from tenantfair.compat import AnyTask, GenericTask, InvalidTask, InvalidTaskBackend, Task, TaskResult
+from tenantfair.compat import task as plain_task
 from tenantfair.core import values
 from tenantfair.core.task_options import (
     OPTION_NAMES,
@@ -42,13 +48,15 @@ from tenantfair.core.task_options import (
     revision_of,
     signature_of,
 )
+from tenantfair.current.run_metadata import merged
+from tenantfair.current.task_results import CURRENT, ResultOwner, results_of
 from tenantfair.exceptions import InvalidRun, InvalidTenant
-from tenantfair.run_metadata import merged
-from tenantfair.task_results import CURRENT, ResultOwner, results_of
 from tenantfair.tenants import TENANTLESS, TenantKey, Tenantless, validate_tenant
 
 if TYPE_CHECKING:
     import typing_extensions
+
+    from tenantfair.execution import RunContext
 
     # With defaults, a bare `TenantTask` is a complete annotation. `typing` has them from Python 3.13 on.
     P = typing_extensions.ParamSpec("P", default=...)
@@ -230,6 +238,81 @@ class TenantTask(GenericTask[P, R]):
         if revision_of(self) < revision_of(definition):  # with the definition's, it would count as a copy
             changes["options_revision"] = self.options_revision
         return _unpickle, (None if self._is_extension else type(self), self.module_path, changes)
+
+
+if TYPE_CHECKING:
+
+    class _ContextTask(TenantTask[P, R]):
+        """A task with `takes_context`. Unlike an enqueue, a direct call passes the context."""
+
+        def call(self, context: RunContext, /, *args: P.args, **kwargs: P.kwargs) -> R: ...  # type: ignore[override]
+        async def acall(self, context: RunContext, /, *args: P.args, **kwargs: P.kwargs) -> R: ...  # type: ignore[override]
+
+
+class TaskKeywords(TypedDict, total=False):
+    """The keywords of `@task`: Django's, and those of `task_options()`."""
+
+    priority: int
+    queue_name: str
+    backend: str
+    tenant: TenantFunction
+    retry_limit: int | None
+    retry_on: ExceptionTypes | None
+    retry_backoff: Backoff | None
+    timeout: Seconds | None
+    unique_key: Callable[..., UniqueKey | None] | None
+    isolated: bool | None
+    expires: Seconds | None
+    debounce: Seconds | None
+    serial_key: Callable[..., UniqueKey | None] | None
+    on_end: AnyTask | None
+    send_at_once: bool | None
+
+
+# In each pair of overloads, the first gives an `async def` task the type of its awaited result.
+class _Decorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> TenantTask[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> TenantTask[P, R]: ...
+
+
+class _ContextDecorator(Protocol):
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[RunContext, P], Coroutine[Any, Any, R]], /
+    ) -> _ContextTask[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[Concatenate[RunContext, P], R], /) -> _ContextTask[P, R]: ...
+
+
+@overload
+def task(function: Callable[P, Coroutine[Any, Any, R]], /) -> TenantTask[P, R]: ...
+@overload
+def task(function: Callable[P, R], /) -> TenantTask[P, R]: ...
+@overload
+def task(*, takes_context: Literal[False] = False, **keywords: Unpack[TaskKeywords]) -> _Decorator: ...
+@overload
+def task(*, takes_context: Literal[True], **keywords: Unpack[TaskKeywords]) -> _ContextDecorator: ...
+def task(function: Callable[..., Any] | None = None, /, **keywords: Any) -> Any:
+    """Turn a function into a `django.tasks` task: `@task`, or `@task(retry_limit=5, timeout="1m")`.
+
+    `tenant` is a function that takes the task's arguments, and returns the tenant of its run or None.
+    With `takes_context=True`, its first argument is `context`, a `RunContext`. Raises `InvalidTask` for an
+    option that cannot work, and `InvalidTaskBackend` in a project without the setting `TASKS`.
+    """
+    if function is None:
+        return partial(task, **keywords)
+    # Django 6.0 passes no extra keywords on, and another backend's task class does not know ours.
+    options = {name: keywords.pop(name) for name in OPTION_NAMES if name in keywords}
+    if callable(keywords.get("tenant")):
+        options["tenant"] = keywords.pop("tenant")
+    if getattr(settings, "TASKS", None) is getattr(global_settings, "TASKS", None):
+        raise InvalidTaskBackend(
+            "TASKS is not set, so Django would run each task inside enqueue(). Add to settings:"
+            ' TASKS = {"default": {"BACKEND": "tenantfair.backend.TenantFairBackend"}}'
+        )
+    return changed(plain_task(function, **keywords), checks_arguments=True, **options)
 
 
 def for_tenant(task: Task[P, R], tenant: TenantKey | Tenantless) -> Task[P, R]:

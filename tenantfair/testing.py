@@ -18,13 +18,14 @@ from typing import Any, get_args
 
 from django.db.models import F, QuerySet
 
-from tenantfair import claim, databases, frameworks, periodic, policy, run_metadata, runs
+from tenantfair import claim, databases, frameworks, periodic, policy, runs
 from tenantfair.backend import TenantFairBackend
 from tenantfair.claim.claiming import validate_queues
 from tenantfair.claim.records import Lease
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, InvalidTask, Task, task_backends
 from tenantfair.core import payloads, simulated_time, values
 from tenantfair.core.task_options import signature_of
+from tenantfair.current import run_metadata
 from tenantfair.db import Database, scopes
 from tenantfair.db.transactions import kept_usable
 from tenantfair.exceptions import ConfigurationError, InvalidRun

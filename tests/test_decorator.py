@@ -13,8 +13,8 @@ from tenantfair import InvalidTask, RunContext, runs, task
 from tenantfair.backend import TenantTask
 from tenantfair.compat import Task, signals
 from tenantfair.core.task_options import OPTION_NAMES
-from tenantfair.decorator import TaskKeywords
 from tenantfair.exceptions import InvalidPayload, InvalidRun
+from tenantfair.tenant_task import TaskKeywords
 from tenantfair.testing import drain
 
 

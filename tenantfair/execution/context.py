@@ -24,7 +24,7 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.functional import Promise
 
-from tenantfair import metrics, run_metadata, runs
+from tenantfair import metrics, runs
 from tenantfair.claim.records import Lease
 from tenantfair.compat import (
     AnyTaskContext,
@@ -32,6 +32,7 @@ from tenantfair.compat import (
 )
 from tenantfair.conf import get_settings
 from tenantfair.core import payloads, values
+from tenantfair.current import run_metadata
 from tenantfair.db import sqlstates
 from tenantfair.exceptions import InvalidRun, StaleClaim, TaskTimeout
 from tenantfair.execution import frames

@@ -23,12 +23,13 @@ from asgiref.sync import iscoroutinefunction
 from django.dispatch import Signal
 from django.utils import timezone
 
-from tenantfair import frameworks, run_metadata
+from tenantfair import frameworks
 from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import asked_wait, options_of, require_arguments_fit
+from tenantfair.current import run_metadata
 from tenantfair.db.transactions import all_kept_usable
 from tenantfair.exceptions import InvalidPayload, RetryAfter, SchemaNotReady, TaskTimeout
 from tenantfair.execution import large_payloads

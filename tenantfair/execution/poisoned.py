@@ -9,10 +9,11 @@ from contextvars import Context
 from functools import partial
 from typing import Any
 
-from tenantfair import frameworks, run_metadata, runs
+from tenantfair import frameworks, runs
 from tenantfair.claim.records import Poisoned
 from tenantfair.compat import signals, task_backends
 from tenantfair.core.errors import error_record
+from tenantfair.current import run_metadata
 from tenantfair.db import scopes
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.db.transactions import all_kept_usable

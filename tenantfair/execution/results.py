@@ -6,8 +6,8 @@ from typing import Any
 
 from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTask, AnyTaskResult, TaskError, TaskResultStatus, copy_task
+from tenantfair.current.task_results import RunResult
 from tenantfair.runs import RunView
-from tenantfair.task_results import RunResult
 
 _STATUS = {
     "claimed": TaskResultStatus.RUNNING,

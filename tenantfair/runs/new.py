@@ -12,7 +12,7 @@ from types import NoneType
 from typing import Any, Final, NamedTuple, ParamSpec, Self, TypeAlias
 from uuid import UUID
 
-from tenantfair import databases, frameworks, run_metadata
+from tenantfair import databases, frameworks
 from tenantfair.compat import DEFAULT_TASK_BACKEND_ALIAS, AnyTask, Task, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.conf.values import WITHOUT_TENANT, Settings
@@ -32,6 +32,7 @@ from tenantfair.core.task_options import (
     validate_timeout,
 )
 from tenantfair.core.values import stored_key, task_priority, validate_priority
+from tenantfair.current import run_metadata
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidRun, InvalidTenant
 from tenantfair.run_ids import new_run_id

@@ -15,11 +15,12 @@ from celery.result import result_from_tuple
 from django.db.models import Case, TextField, Value, When
 from kombu import serialization
 
-from tenantfair import databases, run_metadata, runs
+from tenantfair import databases, runs
 from tenantfair.contrib.celery import canvas, current, options, starts, tracer
 from tenantfair.contrib.celery.messages import OWN_TASKS, PREFIX, Message, latest_message, run_id_of
 from tenantfair.contrib.celery.tasks import database, task_named
 from tenantfair.core import payloads
+from tenantfair.current import run_metadata
 from tenantfair.exceptions import DatabasesUnavailable, RunNotFound
 from tenantfair.models import Run
 from tenantfair.run_ids import new_run_id

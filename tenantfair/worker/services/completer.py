@@ -24,7 +24,8 @@ from uuid import UUID
 
 from django.db import Error
 
-from tenantfair import metrics, run_metadata, runs
+from tenantfair import metrics, runs
+from tenantfair.current import run_metadata
 from tenantfair.db import sqlstates
 from tenantfair.db.deadlines import Deadline
 from tenantfair.metrics import by_task

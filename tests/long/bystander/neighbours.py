@@ -14,9 +14,9 @@ from django.utils import timezone
 
 from tenantfair import metadata, policy, runs
 from tenantfair.core.task_options import MAX_RETRY_LIMIT
+from tenantfair.current.run_metadata import MAX_BYTES
 from tenantfair.db import Database
 from tenantfair.models import PeriodicTask, Run
-from tenantfair.run_metadata import MAX_BYTES
 from tenantfair.runs.upkeep.expiring import expire_in_batches
 from tests.long.bystander.tasks import (
     LARGEST,

@@ -1,0 +1,1 @@
+"""What is current in a context besides the tenant: metadata, and whose results a lookup finds."""

@@ -37,7 +37,10 @@ LAST_MIGRATIONS = {
     "0.11.0": "0031",
 }
 # The digest of the SQL that each released migration has installed. `tests/sql/test_definitions.py` prints it.
-FUNCTIONS_BY_MIGRATION = {"0031_functions_fits_0029": "efa2d09165c86d2b"}
+FUNCTIONS_BY_MIGRATION = {
+    "0031_functions_fits_0029": "efa2d09165c86d2b",
+    "0033_functions_fits_0031": "a056c506b82d1bb7",
+}
 # The project of each in tests/install/released.
 SITES = {release: f"site_{release.replace('.', '_')}" for release in COMMITS}
 LAST_RELEASE = list(COMMITS)[-1]

@@ -16,8 +16,8 @@ MODULES = [
     )
 ]
 _LOG_EVENT = re.compile(
-    r'(?:"event": |_extra\(|_warn\(|\babout\(|logging\.[A-Z]+,\s+|log\.log\(\s*[\w.]+,\s*|log\.[a-z]+\(\s*)'
-    r'"(\w+)"'
+    r'(?:"event": |_extra\(|_warn\(|\babout\(|logging\.[A-Z]+,\s+|log\.log\(\s*[\w.]+,\s*'
+    r'|log(?:\([\w.]+\))?\.[a-z]+\(\s*)"(\w+)"'
 )
 
 

@@ -13,9 +13,9 @@ from django.db import OperationalError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from tenantfair.db import prepared
-from tenantfair.db.jitter import jittered
 from tenantfair.db.sqlstates import DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE, sqlstate
 from tenantfair.exceptions import SchemaMismatch
+from tenantfair.processes.jitter import jittered
 from tenantfair.sql import statement
 
 T = TypeVar("T")

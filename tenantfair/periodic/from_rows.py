@@ -22,7 +22,6 @@ from django.db import Error
 from tenantfair import databases
 from tenantfair.db import Database
 from tenantfair.db.deadlines import Deadline
-from tenantfair.db.jitter import jittered
 from tenantfair.exceptions import RunBusy
 from tenantfair.models import Run
 from tenantfair.periodic import owners
@@ -32,6 +31,7 @@ from tenantfair.periodic.rows import read_row
 from tenantfair.periodic.schedules import INSTANT
 from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker, stored_error
 from tenantfair.policy import placement
+from tenantfair.processes.jitter import jittered
 from tenantfair.run_ids import derived_run_id
 from tenantfair.runs.new import Columns
 

@@ -18,7 +18,6 @@ from django.db import Error
 
 from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
-from tenantfair.db.jitter import jittered
 from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import InvalidTenant, UnknownDatabase
 from tenantfair.periodic import owners
@@ -27,6 +26,7 @@ from tenantfair.periodic.fan_out import Pass, Progress
 from tenantfair.periodic.inserting import is_lock_timeout, without_waiting
 from tenantfair.periodic.schedules import INSTANT
 from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker, stored_error
+from tenantfair.processes.jitter import jittered
 from tenantfair.tenants import TENANTLESS, validate_tenant
 
 _LONGEST_BACKOFF: Final = 60

@@ -1,1 +1,1 @@
-"""Knows the processes of the system. The watchdog and settings import this, so it must not import Django."""
+"""Knows the system's processes. The supervisor and settings import this, so it must not import Django."""

@@ -21,9 +21,9 @@ from tenantfair import databases
 from tenantfair.claim.records import Lease
 from tenantfair.core import values
 from tenantfair.db import Database
-from tenantfair.db.jitter import jittered
 from tenantfair.exceptions import BatchNotFound, RunNotFound, WaitRefused, WaitTimeout
 from tenantfair.models import Partition, Run, WorkerStatus
+from tenantfair.processes.jitter import jittered
 from tenantfair.runs.attempts import progress
 from tenantfair.runs.batches.reading import BatchState
 from tenantfair.runs.batches.reading import read as read_batch

@@ -14,11 +14,11 @@ from django.db import Error, InterfaceError, OperationalError
 from tenantfair import policy, schema
 from tenantfair.conf.values import Share
 from tenantfair.db import Database, sqlstates
-from tenantfair.db.jitter import jittered
 from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
 from tenantfair.models import Policy
 from tenantfair.policy.aside import Lane
 from tenantfair.policy.boot import settings_digest
+from tenantfair.processes.jitter import jittered
 from tenantfair.runs.attempts.isolating import suspect_orphans
 from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.worker.config import WorkerConfig, worker_log

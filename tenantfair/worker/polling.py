@@ -17,8 +17,8 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
-from tenantfair.db.jitter import jittered
 from tenantfair.db.wakeups import SPACING_SECONDS
+from tenantfair.processes.jitter import jittered
 from tenantfair.worker.waiting import backoff
 
 # How long a worker leaves new work to each of the others.

@@ -6,7 +6,7 @@ import threading
 import time
 from typing import Final
 
-from tenantfair.db.jitter import jittered
+from tenantfair.processes.jitter import jittered
 
 _FIRST_BACKOFF: Final = 0.05
 _LOGGED_FAILURES: Final = 10

@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from tenantfair.db import jitter
+from tenantfair.processes import jitter
 from tenantfair.worker.polling import PollSchedule, Standing
 
 NOW = 100.0

@@ -21,12 +21,12 @@ from tenantfair.contrib.celery.exceptions import BrokerBacklogFull, BrokerUnavai
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import publish
 from tenantfair.db import sqlstates
-from tenantfair.db.jitter import jittered
 from tenantfair.db.other_connections import on_other_connections, pooled_aliases
 from tenantfair.exceptions import BacklogFull
 from tenantfair.execution.isolation import has_running_loop
 from tenantfair.execution.leftovers.schemas import for_job
 from tenantfair.execution.sessions.transactions import close_broken
+from tenantfair.processes.jitter import jittered
 
 T = TypeVar("T")
 

@@ -18,7 +18,6 @@ from tenantfair.claim.records import Lease
 from tenantfair.conf import get_settings
 from tenantfair.connections.own_connections import own_connections
 from tenantfair.db.deadlines import shut_down
-from tenantfair.db.jitter import jittered
 from tenantfair.db.queries import cancel_queries, is_busy
 from tenantfair.db.transactions import in_transaction
 from tenantfair.db.wrapper import Wrapper
@@ -28,6 +27,7 @@ from tenantfair.execution.sessions import pools, reuse, waiting
 from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.transactions import log_left_open
 from tenantfair.execution.sessions.turns import Turn, Turns
+from tenantfair.processes.jitter import jittered
 from tenantfair.telemetry.logs import log_safely
 
 logger = logging.getLogger("tenantfair.worker")

@@ -20,8 +20,8 @@ import psycopg
 
 from tenantfair.claim.records import Lease
 from tenantfair.db import sqlstates
-from tenantfair.db.jitter import jittered
 from tenantfair.execution.control import CallControl, TaskInterrupted
+from tenantfair.processes.jitter import jittered
 from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.telemetry.logs import EventLog
 

@@ -20,7 +20,7 @@ from uuid import UUID
 from django.db import Error
 
 from tenantfair import claim, metrics, policy
-from tenantfair.db.jitter import jittered
+from tenantfair.processes.jitter import jittered
 from tenantfair.runs.attempts.leases import extend
 from tenantfair.runs.successors import places
 from tenantfair.worker import lost_leases

@@ -27,7 +27,7 @@ from psycopg import sql
 
 from tenantfair import metrics
 from tenantfair.db import dedicated
-from tenantfair.db.jitter import jittered
+from tenantfair.processes.jitter import jittered
 from tenantfair.sql import statement
 from tenantfair.worker.context import Context
 from tenantfair.worker.services.base import Service

@@ -22,7 +22,6 @@ from tenantfair.conf import get_settings
 from tenantfair.connections.own_connections import close_own_connections, own_connections
 from tenantfair.core.errors import bounded
 from tenantfair.db.deadlines import Deadline
-from tenantfair.db.jitter import jittered
 from tenantfair.monitoring import survey, workers
 from tenantfair.moving import forwarding
 from tenantfair.moving.route import Route
@@ -30,6 +29,7 @@ from tenantfair.periodic import RowTicker, SettingsTicker
 from tenantfair.periodic.inserting import is_lock_timeout, run_without_waiting
 from tenantfair.periodic.ticker import with_aware_times
 from tenantfair.policy import aside
+from tenantfair.processes.jitter import jittered
 from tenantfair.runs.upkeep import passes, pruning
 from tenantfair.sql import statement
 from tenantfair.worker.connections.availability import read_only_error

@@ -21,12 +21,12 @@ from tenantfair import __version__
 from tenantfair.core.errors import bounded
 from tenantfair.db import sqlstates
 from tenantfair.db.deadlines import Deadline
-from tenantfair.db.jitter import jittered
 from tenantfair.exceptions import InactiveEngine, SchemaMismatch
 from tenantfair.models.monitoring import REPORT_INTERVAL
 from tenantfair.monitoring import activity, workers
 from tenantfair.monitoring.findings import connections
 from tenantfair.policy.boot import settings_digest
+from tenantfair.processes.jitter import jittered
 from tenantfair.runs.attempts.outages import spare_leases
 from tenantfair.worker.context import Context
 from tenantfair.worker.fleet import read_peers

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from tenantfair import claim
-from tenantfair.db import jitter
 from tenantfair.models import Policy
+from tenantfair.processes import jitter
 from tenantfair.worker import polling, waiting
 from tenantfair.worker.services import dispatcher
 from tests.support.factories import policy_in_force, run_in

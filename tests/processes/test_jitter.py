@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 import tenantfair
-from tenantfair.db import jitter
+from tenantfair.processes import jitter
 from tenantfair.worker import waiting
 from tenantfair.worker.services import dispatcher, heartbeat, listener, maintenance, reporter
 from tests.support.factories import policy_in_force

@@ -4,9 +4,7 @@ A shipment takes three commits. The source freezes its runs and notes the shipme
 target inserts them, together with a receipt. The source deletes them. A tenant has one open shipment at a
 time. It is stored under the key "batch".
 
-The runs of batches have shipments of their own, which list them as "members" instead of "runs". A shipment
-with serial keys has no "periodic_tasks", and one with `on_end` has no list there. These forms are stored, so
-they must stay readable.
+The runs of batches have shipments of their own, which list them as "members" instead of "runs".
 """
 
 from __future__ import annotations
@@ -133,10 +131,8 @@ def _freeze(route: Route, run_ids: Sequence[int], periodic_ids: Sequence[int], m
         tasks = route.periodic_tasks().filter(pk__in=[pk for pk in locked if pk not in kept_tasks])
         if exported := rows.export(tasks):
             rows.delete_silently(tasks)
-        if any(_runs(route, leaving).values_list("serial_key", flat=True)):
-            route.store(source, batch=_new_shipment(route, runs=leaving, has_keys=True))
-        elif leaving or exported:
-            route.store(source, batch=_new_shipment(route, runs=leaving, periodic_tasks=exported))
+        if leaving or exported:
+            route.store(source, batch={"id": uuid4().hex, "runs": leaving, "periodic_tasks": exported})
     return len(kept_runs) + len(kept_tasks)
 
 
@@ -166,18 +162,12 @@ def _freeze_members(route: Route, may_leave: Q, stuck: set[UUID]) -> list[int] |
         _freeze_runs(route, members)
         # The batches that have no run left after this shipment.
         ends = [str(each) for each in ids if len(page) <= SHIPMENT_SIZE or each < page[-1][1]]
-        route.store(source, batch=_new_shipment(route, members=members, ends=ends, periodic_tasks=[]))
+        route.store(source, batch={"id": uuid4().hex, "members": members, "ends": ends})
     return members
 
 
-def _new_shipment(route: Route, **parts: Any) -> dict[str, Any]:
-    runs = _runs(route, parts.get("runs") or parts.get("members", ()))
-    if runs.exclude(on_end__isnull=True, followed_end__isnull=True).count():
-        parts |= {"has_on_end": True, "periodic_tasks": True}
-    return {"id": uuid4().hex, **parts}
-
-
 def _periodic_tasks(shipment: dict[str, Any]) -> list[rows.Row]:
+    # In a shipment with `on_end`, 0.11.0 has stored no list there.
     return [] if "has_on_end" in shipment else shipment.get("periodic_tasks", [])
 
 

@@ -42,10 +42,17 @@ def test_the_move_waits_for_an_end_that_a_worker_is_turning_into_a_run(east, tol
     assert told == [("", "cancelled")]
 
 
-def test_a_shipment_with_on_end_has_the_form_that_the_last_release_stores():
-    enqueue(using="default")
+def test_a_shipment_with_on_end_that_0_11_0_has_left_open_is_delivered(east, told):
+    enqueue("shipped", using="default")
     move_until("_deliver")
-    assert partition("default").move_state["batch"]["periodic_tasks"] is True
+    source = partition("default")
+    source.move_state["batch"] |= {"has_on_end": True, "periodic_tasks": True}
+    source.save(update_fields=["move_state"])
+
+    result = move()
+    assert (result.moved, result.runs, result.periodic_tasks) == (True, 1, 0)
+    drain(using=east)
+    assert told == [("shipped", "completed")]
 
 
 def test_an_end_that_waits_for_a_move_says_so():

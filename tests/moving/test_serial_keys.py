@@ -53,10 +53,16 @@ def test_a_forwarded_run_waits_even_if_it_had_the_key_on_the_source(east):
     assert order() == [late]
 
 
-def test_a_shipment_with_a_key_has_the_form_that_the_last_release_stores():
-    enqueue(serial_key="k")
+def test_a_shipment_with_a_key_that_0_11_0_has_left_open_is_delivered():
+    run_ids = [enqueue(serial_key="k"), enqueue(serial_key="k")]
     move_until("_deliver")
-    assert "periodic_tasks" not in partition("default").move_state["batch"]
+    source = partition("default")
+    del source.move_state["batch"]["periodic_tasks"]
+    source.move_state["batch"]["has_keys"] = True
+    source.save(update_fields=["move_state"])
+
+    result = move()
+    assert (result.moved, result.runs, order()) == (True, 2, run_ids)
 
 
 @pytest.mark.parametrize("is_undone", [False, True])

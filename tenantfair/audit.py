@@ -14,6 +14,7 @@ from uuid import UUID
 
 from django.db.models import Func, TextField
 
+from tenantfair.core.context_variables import override
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import AuditEntry
@@ -29,11 +30,8 @@ _actor: Final[ContextVar[str]] = ContextVar("tenantfair_actor", default="")
 @contextmanager
 def acting_as(actor: str) -> Iterator[None]:
     """Record the changes made inside the block as those of `actor`. Raises `InvalidOption` for a bad name."""
-    token = _actor.set(validate_actor(actor))
-    try:
+    with override(_actor, validate_actor(actor)):
         yield
-    finally:
-        _actor.reset(token)
 
 
 def acting_as_given(actor: str | None) -> AbstractContextManager[None]:

@@ -19,6 +19,7 @@ from django.utils.module_loading import import_string
 from tenantfair.conf import get_settings
 from tenantfair.conf.values import SETTING
 from tenantfair.connections import commit_callbacks
+from tenantfair.core.context_variables import override
 from tenantfair.db.other_connections import on_other_connections
 from tenantfair.db.transactions import has_broken_transaction
 from tenantfair.exceptions import ConfigurationError, InvalidTenant
@@ -98,12 +99,9 @@ class _RequestTenant(RequestSource):
     @contextmanager
     def current(self) -> Iterator[None]:
         """Make the request's tenant current during the block."""
-        token = _current.set(self)
-        try:
-            with tenant_from(self), commit_callbacks.bound_to(self._after_request, self._held_by_test):
-                yield
-        finally:
-            _current.reset(token)
+        callbacks = commit_callbacks.bound_to(self._after_request, self._held_by_test)
+        with override(_current, self), tenant_from(self), callbacks:
+            yield
 
     def note_logout(self) -> None:
         """Ask about a user who is signing out. Afterwards the function would see an anonymous visitor."""

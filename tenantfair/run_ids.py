@@ -13,8 +13,6 @@ from uuid import UUID
 
 from django.utils.crypto import salted_hmac
 
-__all__ = ["new_run_id"]
-
 _VERSION_AND_VARIANT = 0x7 << 76 | 0b10 << 62
 
 

@@ -21,19 +21,10 @@ from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from tenantfair.connections import commit_callbacks
+from tenantfair.core.context_variables import override
 from tenantfair.exceptions import InvalidTenant
 
-__all__ = [
-    "MAX_BYTES",
-    "SCOPE_PATTERN",
-    "TENANTLESS",
-    "TENANTLESS_SCOPE",
-    "TenantKey",
-    "current_tenant",
-    "tenant",
-    "validate_scope",
-    "validate_tenant",
-]
+__all__ = ["TENANTLESS", "TenantKey", "current_tenant", "tenant", "validate_scope", "validate_tenant"]
 
 TenantKey: TypeAlias = str | int | UUID
 
@@ -60,11 +51,8 @@ ALL_TENANTS: Final = AllTenants.ALL_TENANTS
 MAX_BYTES: Final = 255
 TENANTLESS_SCOPE: Final = ""
 
-# Python and SQL share this definition. Python's `str.isspace` and PostgreSQL's `\s` disagree with
-# each other and between versions, so the white space that may not stand at either end is written out.
-_CONTROL: Final = r"\u0001-\u001f\u007f-\u009f"
-_SPACE: Final = r"\u0020\u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000"
-SCOPE_PATTERN: Final = rf"^(?!.*[{_CONTROL}])[^{_SPACE}](.*[^{_SPACE}])?$"
+# Python's `str.isspace` and PostgreSQL's `\s` disagree with each other and between versions, so the white
+# space that may not stand at either end is written out.
 
 _CONTROL_CHARACTERS: Final = frozenset(chr(c) for c in (*range(0x20), *range(0x7F, 0xA0)))
 _SPACE_CHARACTERS: Final = "".join(
@@ -164,14 +152,9 @@ def tenant(tenant_id: TenantKey | Tenantless) -> Iterator[None]:
         yield
 
 
-@contextmanager
-def tenant_from(source: str | Callable[[], str | None] | None) -> Iterator[None]:
+def tenant_from(source: str | Callable[[], str | None] | None) -> AbstractContextManager[None]:
     """Do what `tenant()` does with a valid id, or with a function that is asked for one at each use."""
-    token = _current.set(source)
-    try:
-        yield
-    finally:
-        _current.reset(token)
+    return override(_current, source)
 
 
 @cache

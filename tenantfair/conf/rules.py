@@ -126,23 +126,24 @@ def _rate(key: str, value: object) -> str:
         raise ConfigurationError(f"{SETTING}[{key!r}]: {error}") from None
 
 
-def _queue_caps(key: str, value: object) -> dict[str, int]:
+def _by_queue(key: str, value: object, what: str) -> Mapping[str, Any]:
     if not isinstance(value, Mapping) or not all(map(is_queue_name, value)):
-        wanted = 'a dictionary of queue names and caps, such as {"imports": 3}'
-        raise _refused(key, wanted, value, "convert it with json.loads()")
-    for queue, cap in value.items():
+        raise _refused(key, f"a dictionary of queue names and {what}", value, "convert it with json.loads()")
+    return value
+
+
+def _queue_caps(key: str, value: object) -> dict[str, int]:
+    caps = _by_queue(key, value, 'caps, such as {"imports": 3}')
+    for queue, cap in caps.items():
         if not is_integer(cap, 1, MAX_CAP):
             wanted = f"an integer in 1..{MAX_CAP} for the queue {queue!r}"
             raise _refused(key, wanted, cap, "convert it with int()")
-    return dict(value)
+    return dict(caps)
 
 
 def _queue_rates(key: str, value: object) -> dict[str, dict[str, Any]]:
-    if not isinstance(value, Mapping) or not all(map(is_queue_name, value)):
-        wanted = 'a dictionary of queue names and rates, such as {"sync": "60/m"}'
-        raise _refused(key, wanted, value, "convert it with json.loads()")
     rates = {}
-    for queue, rate in value.items():
+    for queue, rate in _by_queue(key, value, 'rates, such as {"sync": "60/m"}').items():
         try:
             rates[queue] = stored_queue_rate(rate)
             parse_rate(rates[queue].get("rate"))  # only an override may leave it out
@@ -182,11 +183,8 @@ def _queue_turns(key: str, value: object) -> tuple[str, ...]:
 
 
 def _queue_max_wait(key: str, value: object) -> dict[str, float]:
-    if not isinstance(value, Mapping) or not all(map(is_queue_name, value)):
-        wanted = 'a dictionary of queue names and durations, such as {"default": "1m"}'
-        raise _refused(key, wanted, value, "convert it with json.loads()")
     waits = {}
-    for queue, wait in value.items():
+    for queue, wait in _by_queue(key, value, 'durations, such as {"default": "1m"}').items():
         try:
             waits[queue] = read_seconds(wait, 1, 31_536_000)
         except ValueError as error:

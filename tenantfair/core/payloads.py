@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import replace
 from decimal import Decimal
@@ -21,6 +21,7 @@ from typing import Any, Final, NoReturn
 from tenantfair import frameworks
 from tenantfair.conf import get_settings
 from tenantfair.conf.values import MOST_PAYLOAD_BYTES, Settings
+from tenantfair.core.context_variables import override
 from tenantfair.exceptions import InvalidPayload
 
 # Longer containers are written piece by piece, which ends early when they are too large.
@@ -33,14 +34,9 @@ USE_JSON: Final = "Use JSON values: a model's pk, str() of a UUID or a Decimal, 
 _is_lifted: Final = ContextVar("tenantfair_size_limit_is_lifted", default=False)
 
 
-@contextmanager
-def lifted_size_limit() -> Iterator[None]:
+def lifted_size_limit() -> AbstractContextManager[None]:
     """Allow the highest `MAX_PAYLOAD_BYTES` in the block, for a payload that holds those of many runs."""
-    before = _is_lifted.set(True)
-    try:
-        yield
-    finally:
-        _is_lifted.reset(before)
+    return override(_is_lifted, True)
 
 
 def current_limits(task_path: str = "") -> Settings:

@@ -55,7 +55,7 @@ def find_task(task_path: str, *, is_last_try: bool = False) -> AnyTask:
 def require_allowed_module(module_name: str) -> None:
     """Raise `UnknownTask` if `TASK_MODULES` is set and does not include the module."""
     allowed = get_settings().task_modules
-    if allowed is not None and not any(_is_within(module_name, prefix) for prefix in allowed):
+    if allowed is not None and not any(f"{module_name}.".startswith(f"{prefix}.") for prefix in allowed):
         raise UnknownTask(f"{module_name!r} is not among TASK_MODULES")
 
 
@@ -74,7 +74,3 @@ def stored_paths(name: str) -> set[str]:
         with suppress(UnknownTask):
             paths |= {path, find_task(path).module_path}
     return paths
-
-
-def _is_within(module_name: str, prefix: str) -> bool:
-    return module_name == prefix or module_name.startswith(f"{prefix}.")

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from tenantfair.connections import commit_callbacks
 from tenantfair.core import payloads
+from tenantfair.core.context_variables import override
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.tenants import TENANTLESS_SCOPE, run_scope
 
@@ -89,14 +90,5 @@ def decoded(text: str | None) -> dict[str, Any]:
 
 @contextmanager
 def _entered(new: _Current) -> Iterator[None]:
-    with _set(new), commit_callbacks.bound_to(partial(_set, new), kind="metadata"):
+    with override(current, new), commit_callbacks.bound_to(partial(override, current, new), kind="metadata"):
         yield
-
-
-@contextmanager
-def _set(new: _Current) -> Iterator[None]:
-    token = current.set(new)
-    try:
-        yield
-    finally:
-        current.reset(token)

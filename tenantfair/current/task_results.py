@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from enum import Enum
 from typing import Final, TypeAlias
 
 from tenantfair.compat import AnyTaskResult
+from tenantfair.core.context_variables import override
 from tenantfair.tenants import ALL_TENANTS, AllTenants, TenantKey, Tenantless
 
 
@@ -25,14 +25,9 @@ ResultOwner: TypeAlias = TenantKey | Tenantless | AllTenants | Current
 named_owner: Final = ContextVar[ResultOwner]("tenantfair_named_owner", default=CURRENT)
 
 
-@contextmanager
-def results_of(owner: ResultOwner) -> Iterator[None]:
+def results_of(owner: ResultOwner) -> AbstractContextManager[None]:
     """Let the block's `get_result()` calls find the runs of `owner`. `CURRENT` changes nothing."""
-    before = named_owner.set(named_owner.get() if owner is CURRENT else owner)
-    try:
-        yield
-    finally:
-        named_owner.reset(before)
+    return override(named_owner, named_owner.get() if owner is CURRENT else owner)
 
 
 class RunResult(AnyTaskResult):

@@ -16,11 +16,8 @@ from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.backends.utils import CursorWrapper
 from psycopg import Cursor
 from psycopg.pq import Format
-
-__all__ = ["fetch", "note_dedicated", "text_array", "uuid_array"]
 
 # By dedicated connection, the session that has been set up.
 _set_up: Final[WeakKeyDictionary[BaseDatabaseWrapper, object]] = WeakKeyDictionary()
@@ -47,9 +44,11 @@ def fetch(
     session, params = _session(connection), params or {}
     with connection.wrap_database_errors, _PreparingCursor(session) as cursor:
         cursor.format = Format.BINARY
-        if connection.execute_wrappers or connection.queries_logged:
-            _wrapped(connection, cursor).execute(sql, params)
-        else:
+        if connection.queries_logged:
+            connection.make_debug_cursor(cursor).execute(sql, params)
+        elif connection.execute_wrappers:
+            connection.make_cursor(cursor).execute(sql, params)
+        else:  # Django's wrapper costs as much as a small statement
             cursor.execute(sql, params)
         # The statement fixes the columns, and asking the driver each time is slow.
         if (columns := _columns.get(sql)) is None:
@@ -75,13 +74,6 @@ def _session(connection: BaseDatabaseWrapper) -> Any:
         if connection in _set_up and not connection.in_atomic_block:
             _set_up[connection] = connection.connection
     return connection.connection
-
-
-def _wrapped(connection: BaseDatabaseWrapper, cursor: Any) -> CursorWrapper:
-    """Wrap the cursor as Django does. This costs as much as a small statement."""
-    return (
-        connection.make_debug_cursor(cursor) if connection.queries_logged else connection.make_cursor(cursor)
-    )
 
 
 def uuid_array(values: Sequence[UUID]) -> str:

@@ -85,7 +85,8 @@ def _check_databases(route: Route) -> None:
         raise InvalidOption("target", f"the source and the target are both {route.source!r}")
     for alias in (route.source, route.target):
         schema.verify(alias)
-        if _is_in_transaction(Database(alias)):
+        # Like Django's durable blocks, this ignores the transaction of a `TestCase`.
+        if (database := Database(alias)).in_transaction and not database.in_test_case:
             raise MoveRefused(f"a move commits its own steps, but a transaction is open on {alias!r}")
         if get_settings().engine == "legacy":
             raise InactiveEngine("legacy", ", which cannot hold a tenant")
@@ -96,11 +97,6 @@ def _check_databases(route: Route) -> None:
         for database in (route.source_database, route.target_database):
             if not database.value("move_probe", number):
                 raise MoveRefused(f"{route.source!r} and {route.target!r} lead to the same tables")
-
-
-def _is_in_transaction(database: Database) -> bool:
-    """Return whether a transaction is open. Like Django's durable blocks, it ignores a `TestCase`'s."""
-    return database.in_transaction and not database.in_test_case
 
 
 def _is_unstarted(alias: str) -> bool:

@@ -149,6 +149,14 @@ def read_schedule(raw: Mapping[str, Any]) -> Schedule:
         raise InvalidEntry("cron", f"cannot be {cron!r}", str(error)) from None
 
 
+def valid_schedule(raw: object) -> Schedule | None:
+    """Return what `read_schedule()` does, or None for an invalid entry."""
+    try:
+        return read_schedule(raw) if isinstance(raw, Mapping) else None
+    except InvalidEntry:
+        return None
+
+
 def read_task(path: object) -> AnyTask:
     """Return the task at `path`, if a worker may run it."""
     if not isinstance(path, str):

@@ -21,7 +21,7 @@ from tenantfair.conf import get_settings
 from tenantfair.db.tenant_schemas import in_public_schema
 from tenantfair.exceptions import InvalidTenant, UnknownDatabase
 from tenantfair.periodic import owners
-from tenantfair.periodic.entries import Entry, InvalidEntry, read_named, read_schedule
+from tenantfair.periodic.entries import Entry, read_named, valid_schedule
 from tenantfair.periodic.fan_out import Pass, Progress
 from tenantfair.periodic.inserting import is_lock_timeout, without_waiting
 from tenantfair.periodic.schedules import INSTANT
@@ -102,7 +102,7 @@ class SettingsTicker(Ticker):
         """Mark the schedules that these settings lack, so that the time without them is not an outage."""
         if time.monotonic() >= self._mark_absent_at and (entries or self._may_write):
             self._mark_absent_at = time.monotonic() + _ABSENCE_SECONDS
-            schedules = {name: _schedule_of(raw) for name, raw in entries.items()}
+            schedules = {name: (each := valid_schedule(raw)) and str(each) for name, raw in entries.items()}
             self._since = {key: since for key, since in self._since.items() if key in schedules.items()}
             self._fetch_alone("periodic_mark_absent", schedules=json.dumps(schedules))
 
@@ -323,13 +323,6 @@ def _beginning(entry: Entry, stored: dict[str, Any] | None, now: datetime) -> da
         earlier, key=lambda each: datetime.fromisoformat(earlier[each]), default=""
     ).rpartition(" ")
     return (cron == str(entry.schedule).rpartition(" ")[0] and entry.schedule.carried_over(now, zone)) or now
-
-
-def _schedule_of(raw: object) -> str | None:
-    try:
-        return str(read_schedule(raw)) if isinstance(raw, Mapping) else None
-    except InvalidEntry:
-        return None
 
 
 def _progress(row: dict[str, Any] | None, entry: Entry, since: datetime) -> Progress | None:

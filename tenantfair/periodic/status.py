@@ -12,7 +12,7 @@ from uuid import UUID
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only, without_sorts
-from tenantfair.periodic.entries import GRACE, LONGEST_CRON, InvalidEntry, read_named, read_schedule
+from tenantfair.periodic.entries import GRACE, LONGEST_CRON, InvalidEntry, read_named, valid_schedule
 from tenantfair.periodic.fan_out import Progress
 from tenantfair.periodic.from_rows import ERRORS_OF_ONE_TICK
 from tenantfair.periodic.schedules import INSTANT, Schedule
@@ -132,7 +132,7 @@ def _of_entry(
     last_runs: Mapping[UUID, LastRun],
     using: str,
 ) -> Iterator[Status]:
-    schedule = _schedule(raw)
+    schedule = valid_schedule(raw)
     since = None
     if stored is not None and str(schedule) not in json.loads(stored["absent"]):
         since = json.loads(stored["schedules"]).get(str(schedule))
@@ -166,7 +166,7 @@ def _of_entry(
 
 
 def _of_row(row: dict[str, Any], last_runs: Mapping[UUID, LastRun]) -> Status:
-    schedule = _schedule({key: row[key] or None for key in ("cron", "every", "timezone")})
+    schedule = valid_schedule({key: row[key] or None for key in ("cron", "every", "timezone")})
     next_tick = _next_tick(schedule, row["open_from"], row["last_tick_at"]) if row["enabled"] else None
     return Status(
         name=row["name"],
@@ -180,13 +180,6 @@ def _of_row(row: dict[str, Any], last_runs: Mapping[UUID, LastRun]) -> Status:
         error=row["last_error"],
         last_runs=tuple(last_runs[run_id] for run_id in _run_ids(row)),
     )
-
-
-def _schedule(raw: Mapping[str, Any]) -> Schedule | None:
-    try:
-        return read_schedule(raw)
-    except InvalidEntry:
-        return None
 
 
 def _next_tick(schedule: Schedule | None, start: datetime | None, last: datetime | None) -> datetime | None:

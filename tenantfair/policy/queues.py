@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict
 from datetime import datetime, timedelta
@@ -20,10 +19,7 @@ from tenantfair.parsing.quantities import shown
 from tenantfair.policy.domain import OWN_TURNS, DefaultPolicy, QueueLimit, describe, edit_policy, get_default
 from tenantfair.policy.pause_ends import ACTOR
 from tenantfair.policy.tenants import UNCHANGED, Unchanged, later_end, pause_end
-from tenantfair.telemetry.logs import EventLog
 from tenantfair.tenants import run_scope
-
-log = EventLog(logging.getLogger("tenantfair.policy"))
 
 # `tenantfair_is_repeated_pause` knows this name.
 _TASK_ACTOR: Final = "a task"

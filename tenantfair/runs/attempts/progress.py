@@ -20,6 +20,7 @@ from django.utils.functional import Promise
 
 from tenantfair import frameworks
 from tenantfair.claim.records import Lease
+from tenantfair.core.context_variables import override
 from tenantfair.core.errors import safe_error_text
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import InvalidRun
@@ -96,11 +97,8 @@ def with_current_meter(function: Callable[P, T]) -> Callable[P, T]:
     meter = _current.get()
 
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
-        before = _current.set(meter)
-        try:
+        with override(_current, meter):
             return function(*args, **kwargs)
-        finally:
-            _current.reset(before)
 
     return call
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
@@ -19,6 +19,7 @@ from uuid import UUID
 
 from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
+from tenantfair.core.context_variables import override
 from tenantfair.db import Database
 from tenantfair.exceptions import BacklogFull, RunExists
 from tenantfair.runs.new import Columns
@@ -34,21 +35,13 @@ CONSTRAINT: Final = "tenantfair_quota"
 @contextmanager
 def exempt() -> Iterator[None]:
     """Refuse no run in the block, because what it enqueues follows from work that was accepted."""
-    before = _is_exempt.set(True)
-    try:
+    with override(_is_exempt, True):
         yield
-    finally:
-        _is_exempt.reset(before)
 
 
-@contextmanager
-def with_margin() -> Iterator[None]:
+def with_margin() -> AbstractContextManager[None]:
     """Raise the quota in the block, where accepted work splits itself up. It could do so without end."""
-    before = _has_margin.set(True)
-    try:
-        yield
-    finally:
-        _has_margin.reset(before)
+    return override(_has_margin, True)
 
 
 @dataclass(slots=True)

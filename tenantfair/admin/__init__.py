@@ -1,14 +1,6 @@
 """The admin's pages: the dashboard, tenants, runs, tasks, queues, workers, periodic tasks and more.
 
-They are registered with Django's default site. To use another base class, put the mixin in front of it:
-
-    admin.site.unregister(Run)
-
-    @admin.register(Run)
-    class MyRunAdmin(RunAdminMixin, MyModelAdmin):
-        def get_queryset(self, request):
-            # Staff see the runs of their own tenants: in lists, searches, pages and actions.
-            return super().get_queryset(request).filter(scope_key__in=tenants_of(request.user))
+They are registered with Django's default site. To use another base class, put the mixin in front of it.
 
 Payloads need the permission `view_payload`; claim tokens are never shown. Every change is a POST; runs,
 partitions and the policy change only through `tenantfair.runs` and `tenantfair.policy`.

@@ -19,7 +19,7 @@ from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import typed_tenant
-from tenantfair.admin.base.links import Links, runs_query, shown_tenant
+from tenantfair.admin.base.links import Links, runs_query
 from tenantfair.admin.base.markup import (
     STATE_LABELS,
     badge,
@@ -27,7 +27,6 @@ from tenantfair.admin.base.markup import (
     link,
     moment,
     short_id,
-    tenant_cell,
     with_detail,
 )
 from tenantfair.admin.base.mixins import is_confirmed, require_tables
@@ -177,17 +176,12 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
     ) -> HttpResponse:
         batch, allowed = context["original"], self.get_actions(request)
+        offered = [each for each in (_CANCEL, _RETRY) if each.name in allowed and each.fits(batch)]
         context |= {
-            "tools": [
-                (each.name, each.tool)
-                for each in (_CANCEL, _RETRY)
-                if each.name in allowed and each.fits(batch)
-            ],
+            "tools": [(each.name, each.tool) for each in offered],
             "scope_url": vars(batch)["links"].tenant_page(batch.scope_key),
         }
-        if vars(batch)["derived"] == "failed" and not any(
-            name == _RETRY.name for name, _tool in context["tools"]
-        ):
+        if vars(batch)["derived"] == "failed" and _RETRY not in offered:
             text = _("None of its runs can be retried. Enqueue a new batch instead.")
             context["advice"] = _("You may not retry batches.") if _may_retry(batch) else text
         return super().render_change_form(request, context, *args, **kwargs)
@@ -259,10 +253,6 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
     def standing(self, obj: Batch) -> SafeString:
         state = badge(vars(obj)["derived"], _STATES[vars(obj)["derived"]])
         return state if obj.finished_at is None else with_detail(state, moment(obj.finished_at))
-
-    @admin.display(description=gettext_lazy("tenant"))
-    def scope(self, obj: Batch) -> Any:
-        return shown_tenant(obj.scope_key, tenant_cell(obj.scope_key))
 
     @admin.display(description=gettext_lazy("progress"))
     def progress(self, obj: Batch) -> SafeString:

@@ -10,7 +10,7 @@ from django.contrib import messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
 from django.db.models import QuerySet
-from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.http import Http404, HttpRequest, HttpResponse
 from django.urls import URLPattern, path
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
@@ -140,7 +140,7 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
         if is_confirmed(request):
             return self._report(request, leases.reap(actor_of(request), LISTED, among=chosen, using=using))
         if not (expired := leases.stale(LISTED, among=chosen, using=using)):
-            return self._back(request, _("No expired lease is selected."), messages.WARNING)
+            return self.redirect_with(request, _("No expired lease is selected."), messages.WARNING)
         question = ngettext("Reap %d expired lease?", "Reap %d expired leases?", len(expired))
         return self.confirmation(
             request,
@@ -158,14 +158,14 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
 
     def _report(self, request: HttpRequest, reaped: leases.ReapResult) -> HttpResponse:
         if reaped.reason is not None:
-            return self._back(request, str(_REFUSALS[reaped.reason]), messages.ERROR)
+            return self.redirect_with(request, str(_REFUSALS[reaped.reason]), messages.ERROR)
         text = _("Reaped: %(retried)d to be retried, %(poisoned)d poisoned.") % {
             "retried": reaped.retried,
             "poisoned": reaped.dead_lettered,
         }
         if skipped := len(set(request.POST.getlist(ACTION_CHECKBOX_NAME))) - len(reaped.actions):
             text += " " + _("Left alone, because locked or no longer expired: %d.") % skipped
-        return self._back(request, text, messages.WARNING if skipped else messages.SUCCESS)
+        return self.redirect_with(request, text, messages.WARNING if skipped else messages.SUCCESS)
 
     def _set_gates(self, request: HttpRequest, visible: QuerySet[Lease]) -> HttpResponse:
         if not self.has_gates_permission(request):
@@ -190,11 +190,7 @@ class LeaseAdminMixin(ReadOnlyAdminMixin[Lease]):
         except ValidationError as error:
             form.add_error(None, error)
             return self._page(request, visible, {"gates": form})
-        return self._back(request, _("The switches were saved."), messages.SUCCESS)
-
-    def _back(self, request: HttpRequest, text: str, level: int) -> HttpResponse:
-        self.message_user(request, text, level)
-        return HttpResponseRedirect(self.url("changelist"))
+        return self.redirect_with(request, _("The switches were saved."), messages.SUCCESS)
 
 
 class LeaseAdmin(LeaseAdminMixin, ThemedModelAdmin):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from django import forms
 from django.contrib import admin, messages
@@ -30,11 +30,6 @@ from tenantfair.conf import get_settings
 from tenantfair.conf.values import MAX_CAP
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, AuditEntry, Partition, Policy
 
-if TYPE_CHECKING:
-    _PolicyForm = forms.ModelForm[Policy]
-else:
-    _PolicyForm = forms.ModelForm
-
 POLICY_ID: Final = "1"
 FROM_SETTINGS: Final = (
     "order_of_starts",
@@ -60,9 +55,10 @@ def _left_out(row: Policy | None) -> set[str]:
     return {*caps, "order_of_starts", "share", "scan_budget", "scan_ring_position", "scan_laps"}
 
 
-class PolicyForm(PauseForm, _PolicyForm):
+class PolicyForm(PauseForm, forms.ModelForm):  # type: ignore[type-arg]  # not subscriptable at run time
     """The values of the policy that can be changed at run time."""
 
+    instance: Policy
     max_active = cap_field(
         gettext_lazy("Default cap"),
         gettext_lazy(

@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 from django import forms
 from django.contrib import messages
 from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
-from django.http import HttpResponse, HttpResponseRedirect
+from django.http import HttpResponse
 from django.utils.html import format_html
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
@@ -103,8 +103,8 @@ class QueueAdminMixin(BreakdownAdminMixin[Queue]):
         initial = {**asdict(stored), "expected_version": version_of(stored)}
         form = LimitForm(request.POST if request.method == "POST" else None, initial=initial)
         if form.is_valid() and form.save(name, access.using):
-            self.message_user(request, _("The limit of %s was saved.") % quoted(name), messages.SUCCESS)
-            return HttpResponseRedirect(self.url("changelist"))
+            text = _("The limit of %s was saved.") % quoted(name)
+            return self.redirect_with(request, text, messages.SUCCESS)
         context = {
             "title": _("Limit of the queue %s") % quoted(name),
             "question": _("These limits hold for the whole queue. Leave a field empty for no limit."),

@@ -1,9 +1,4 @@
-"""Checks a fairness domain for damage, and repairs derived data.
-
-`examine` reads one consistent snapshot and changes nothing. `repair` corrects counts, missing partitions and
-ring positions, identities, the policy row and lost wake-ups. `reinstall` recreates the functions and
-triggers.
-"""
+"""Checks a fairness domain for damage, and repairs derived data."""
 
 from tenantfair.doctor.examination import Limits, Report, examine
 from tenantfair.doctor.kinds import KINDS, Severity

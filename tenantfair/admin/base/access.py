@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property, reduce
 from operator import or_
-from typing import Any, TypeVar
+from typing import Any
 
 from django.contrib import admin
 from django.contrib.admin import AdminSite
@@ -16,12 +16,10 @@ from django.http import HttpRequest
 
 from tenantfair import audit
 from tenantfair.admin.base.customers import hides_tenants, is_customer, selects_tenants
-from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.databases import M, current_alias
 from tenantfair.db import sqlstates
 from tenantfair.models import AuditEntry, Batch, Lease, Partition, Run
 from tenantfair.runs.states import INDEXED_BY_TENANT
-
-M = TypeVar("M", bound=Model)
 
 
 def actor_of(request: HttpRequest) -> str:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, ClassVar, Final, Literal, NamedTuple, TypeVar
+from typing import Any, ClassVar, Final, Literal, NamedTuple
 
 from django import forms
 from django.contrib import messages
 from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
-from django.db.models import Model
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern
 from django.utils.safestring import SafeString
@@ -16,6 +15,7 @@ from django.utils.translation import gettext as _
 
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.counts import number, surveyed_due
+from tenantfair.admin.base.databases import M
 from tenantfair.admin.base.forms import require_option_support
 from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.markup import link
@@ -32,8 +32,6 @@ from tenantfair.monitoring import Count, breakdown
 from tenantfair.monitoring.breakdown import Breakdown
 from tenantfair.monitoring.figures import LIVE_TENANTS
 from tenantfair.policy import DefaultPolicy
-
-M = TypeVar("M", bound=Model)
 
 LISTED: Final = 100
 

@@ -6,8 +6,8 @@ different databases. With a single database, no URL names it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from copy import copy
 from functools import cache, partial, wraps
@@ -35,6 +35,7 @@ from tenantfair.admin.base.forms import TenantField
 from tenantfair.admin.base.names import with_names
 from tenantfair.admin.base.terms import refuse_long_terms
 from tenantfair.conf import get_settings
+from tenantfair.core.context_variables import override
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import UnknownDatabase
 from tenantfair.policy import placement
@@ -58,16 +59,6 @@ def current_alias() -> str:
 
 def has_many_databases() -> bool:
     return len(databases.aliases()) > 1
-
-
-@contextmanager
-def use_database(alias: str) -> Iterator[None]:
-    """Make the admin's querysets, writes and links use `alias` inside the block."""
-    token = _current.set(alias)
-    try:
-        yield
-    finally:
-        _current.reset(token)
 
 
 def with_database(url: str, alias: str | None = None) -> str:
@@ -96,7 +87,7 @@ def on_others(read: Callable[[], T]) -> dict[str, T | None]:
 
 
 def _read_on(alias: str, read: Callable[[], T]) -> T | None:
-    with use_database(alias):
+    with override(_current, alias):
         return databases.ask(alias, read)
 
 
@@ -261,7 +252,7 @@ class DatabaseAdminMixin(ModelAdmin[M]):
                 return respond()
             chosen = self._choose_database(request, view_name, kwargs.get("object_id"))
             if isinstance(chosen, str):
-                with use_database(chosen):
+                with override(_current, chosen):
                     chosen = self._serve(request, view_name, respond)
             add_never_cache_headers(chosen)
             return chosen

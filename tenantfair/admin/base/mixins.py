@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial, wraps
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 from django import forms
 from django.contrib import admin, messages
@@ -41,6 +41,7 @@ from tenantfair.admin.base.counts import BoundedPaginator, count_up_to
 from tenantfair.admin.base.databases import (
     PRESERVED_VAR,
     DatabaseAdminMixin,
+    M,
     ModelAdmin,
     View,
     current_alias,
@@ -59,8 +60,6 @@ from tenantfair.monitoring import pacing
 from tenantfair.policy.similar import similar_tenants
 from tenantfair.runs import Explanation
 from tenantfair.runs.explanation import without_server_wait
-
-M = TypeVar("M", bound=Model)
 
 # A confirmation page posts up to two fields for each chosen row, and Django accepts 1,000 fields by default.
 MAX_CHOSEN: Final = 400
@@ -138,8 +137,7 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
                 return pattern.callback(request, *args, **kwargs)
             except Gone:
                 text = _("That %s does not exist, or no longer does.") % self.opts.verbose_name
-                self.message_user(request, text, messages.WARNING)
-                return HttpResponseRedirect(self.list_url(request))
+                return self.redirect_with(request, text, messages.WARNING, self.list_url(request))
 
         inner = URLPattern(pattern.pattern, view, pattern.default_args, pattern.name)
         return self._guarded(super()._on_its_database(inner))
@@ -290,6 +288,11 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
             "changelist_url": self.list_url(request),
         }
         return self.render_page(request, "confirm_action.html", {"title": title, **form, **context})
+
+    def redirect_with(self, request: HttpRequest, text: str, level: int, url: str = "") -> HttpResponse:
+        """Redirect with a message to `url`, or else to this model's list."""
+        self.message_user(request, text, level)
+        return HttpResponseRedirect(url or self.url("changelist"))
 
     def list_url(self, request: HttpRequest) -> str:
         """Return the URL of this model's list, with the filters that the user had chosen.

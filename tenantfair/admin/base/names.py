@@ -23,6 +23,7 @@ from django.utils.translation import gettext as _
 from tenantfair.admin.base.tenant_rows import MOST_MATCHES, Name, TenantRows
 from tenantfair.conf import get_settings, tenant_model
 from tenantfair.core import display
+from tenantfair.core.context_variables import override
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.runs.reading.searching import SHORT_ID_DIGITS
 
@@ -54,21 +55,12 @@ def with_names(site: AdminSite, request: HttpRequest, respond: Callable[[], Http
         return respond()
     rows = TenantRows(*model, site, request)
     names = _Names(rows) if rows.page.has_view_or_change_permission(request) else None
-    with _using(names):
+    with override(_current, names):
         response = respond()
     if isinstance(response, SimpleTemplateResponse) and not response.is_rendered:
         # Django renders it after the view has returned and the middleware has seen its context.
-        response.render = _using(names)(response.render)  # type: ignore[method-assign]
+        response.render = override(_current, names)(response.render)  # type: ignore[method-assign]
     return response
-
-
-@contextmanager
-def _using(names: _Names | None) -> Iterator[None]:
-    token = _current.set(names)
-    try:
-        yield
-    finally:
-        _current.reset(token)
 
 
 def tenant_rows() -> TenantRows | None:

@@ -7,19 +7,17 @@ for `has_tenants`. The tenants' own pages keep their addresses, but nothing link
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
-from django.db.models import Model
 from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext as _
 
-from tenantfair.admin.base.databases import ModelAdmin
+from tenantfair.admin.base.databases import M, ModelAdmin
 from tenantfair.conf import get_settings
 
 if TYPE_CHECKING:
     from django.utils.functional import _StrOrPromise
 
-M = TypeVar("M", bound=Model)
 
 _NAMES: Final = ("scope", "tenant", "tenant_link")
 

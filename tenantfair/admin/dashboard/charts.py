@@ -32,11 +32,11 @@ _MINUTES_PER_TICK: Final = {"hour": 15, "day": 360}
 
 
 class Column(NamedTuple):
-    """One interval. `peak` is drawn behind `value`, and `text` is shown on hover."""
+    """One interval. `peak` is drawn behind `value`, and `facts` fill the text shown on hover."""
 
     at: datetime
     value: float
-    text: str
+    facts: dict[str, str]
     peak: float = 0
 
 
@@ -108,12 +108,8 @@ def _starts(points: list[Point], arrivals: list[int | None], period: Period, lin
     text = _("%(time)s: %(starts)s started, %(arrivals)s arrived")
     columns = []
     for point, arrived in zip(points, arrivals, strict=True):
-        facts = {
-            "time": _clock_time(point.start),
-            "starts": number(point.starts),
-            "arrivals": _known(arrived),
-        }
-        columns.append(Column(point.start, point.starts, text % facts, peak=arrived or 0))
+        facts = {"starts": number(point.starts), "arrivals": _known(arrived)}
+        columns.append(Column(point.start, point.starts, facts, peak=arrived or 0))
     # The last point is still filling, so the one before it gives the rate.
     note = (
         _("last minute: %(starts)s started") if period == "hour" else _("last half hour: %(starts)s started")
@@ -121,7 +117,7 @@ def _starts(points: list[Point], arrivals: list[int | None], period: Period, lin
     note %= {"starts": number(points[-2].starts)}
     if arrivals[-2] is not None:
         note = ", ".join([note, _("%s arrived") % number(arrivals[-2])])
-    drawn = _plot(columns, step_for=_count_step, label=_short, period=period)
+    drawn = _plot(columns, text, step_for=_count_step, label=_short, period=period)
     total = number(sum(point.starts for point in points))
     return Chart("starts", _("Starts"), total, links.runs(period=period), note, drawn)
 
@@ -134,21 +130,11 @@ def _failures(points: list[Point], period: Period, links: Links) -> Chart:
     if retried:
         note = _("%(runs)s permanent (%(percent)s %%)") % {"runs": number(failed), "percent": percent}
     text = _("%(time)s: %(failed)s permanent, %(retried)s retried")
-    columns = [
-        Column(
-            point.start,
-            point.failed,
-            text
-            % {
-                "time": _clock_time(point.start),
-                "failed": number(point.failed),
-                "retried": number(point.retried),
-            },
-            peak=point.failed + point.retried,
-        )
-        for point in points
-    ]
-    drawn = _plot(columns, step_for=_count_step, label=_short, period=period)
+    columns = []
+    for point in points:
+        facts = {"failed": number(point.failed), "retried": number(point.retried)}
+        columns.append(Column(point.start, point.failed, facts, peak=point.failed + point.retried))
+    drawn = _plot(columns, text, step_for=_count_step, label=_short, period=period)
     url = links.runs(state="failed", period=(points[0].start, None))
     if retried > failed:
         url = links.runs(state="retrying")
@@ -160,21 +146,11 @@ def _waits(points: list[Point], period: Period, links: Links) -> Chart:
     mean = sum((point.mean_wait or 0) * point.starts for point in points) / starts if starts else None
     longest = max((point.max_wait for point in points if point.max_wait is not None), default=None)
     text = _("%(time)s: %(mean)s on average, at most %(longest)s")
-    columns = [
-        Column(
-            point.start,
-            point.mean_wait or 0,
-            text
-            % {
-                "time": _clock_time(point.start),
-                "mean": in_one_unit(point.mean_wait),
-                "longest": in_one_unit(point.max_wait),
-            },
-            peak=point.max_wait or 0,
-        )
-        for point in points
-    ]
-    drawn = _plot(columns, step_for=_time_step, label=in_one_unit, period=period)
+    columns = []
+    for point in points:
+        facts = {"mean": in_one_unit(point.mean_wait), "longest": in_one_unit(point.max_wait)}
+        columns.append(Column(point.start, point.mean_wait or 0, facts, peak=point.max_wait or 0))
+    drawn = _plot(columns, text, step_for=_time_step, label=in_one_unit, period=period)
     note = _("on average, at most %s") % in_one_unit(longest) if starts else _("no run started")
     return Chart(
         "waits", _("Waits of started runs"), in_one_unit(mean), links.tenants_by("oldest_wait"), note, drawn
@@ -224,6 +200,7 @@ def _time_step(least: float) -> float:
 
 def _plot(
     columns: Sequence[Column],
+    text: str,
     *,
     step_for: Callable[[float], float],
     label: Callable[[float], str],
@@ -238,9 +215,12 @@ def _plot(
         height = max(value / (2 * step) * HEIGHT, 1.5) if value else 0
         return f"{HEIGHT - height:.1f}", f"{height:.1f}"
 
+    def hover(column: Column) -> str:
+        return text % {"time": _clock_time(column.at), **column.facts}
+
     bar_width = f"{width * _FILL:.2f}%"
     bars = [
-        Bar(f"{n * width:.2f}%", bar_width, *extent(column.value), *extent(column.peak), column.text)
+        Bar(f"{n * width:.2f}%", bar_width, *extent(column.value), *extent(column.peak), hover(column))
         for n, column in enumerate(columns)
     ]
     x_ticks = [

@@ -59,18 +59,13 @@ def policy_alerts(links: Links) -> list[Alert]:
     default = policy.get_default(using=links.access.using)
     if get_settings().engine == "legacy":
         return []  # the project has chosen FIFO
-    # A new database uses FIFO too, until its first worker starts.
-    is_legacy = default.mode == "legacy" and default.cap is not None
-    notes = [
-        (is_legacy, "legacy", _("This database uses FIFO: caps do not hold here.")),
-        (
-            default.cap is None and not is_legacy,
-            "not_initialized",
-            _("The policy is not initialised yet: start a worker once."),
-        ),
-    ]
     remedy, url = _("Open the policy"), links.page(Policy)
-    return [Alert(kind, "warning", text, "", remedy, url) for applies, kind, text in notes if applies]
+    # A new database uses FIFO too, until its first worker starts.
+    if default.cap is None:
+        text = _("The policy is not initialised yet: start a worker once.")
+        return [Alert("not_initialized", "warning", text, "", remedy, url)]
+    text = _("This database uses FIFO: caps do not hold here.")
+    return [Alert("legacy", "warning", text, "", remedy, url)] if default.mode == "legacy" else []
 
 
 # Totals

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 from uuid import uuid4
 
 from django import forms
@@ -22,12 +22,6 @@ from tenantfair.exceptions import InvalidPayload
 from tenantfair.models import PeriodicTask
 from tenantfair.periodic.entries import LONGEST_CRON
 from tenantfair.periodic.rows import refusal
-
-if TYPE_CHECKING:
-    _PeriodicTaskForm = forms.ModelForm[PeriodicTask]
-else:
-    _PeriodicTaskForm = forms.ModelForm
-
 
 PAYLOAD: Final = ("args", "kwargs")
 
@@ -56,12 +50,13 @@ class _ArgumentsField(forms.JSONField):
         return None if data is None else forms.fields.InvalidJSONInput(data)
 
 
-class PeriodicTaskForm(_PeriodicTaskForm):
+class PeriodicTaskForm(forms.ModelForm):  # type: ignore[type-arg]  # not subscriptable at run time
     """The form of a periodic task. The model validates the schedule, the task and its arguments.
 
     It refuses a row that the user could not see afterwards, so limited staff stay within their own tenants.
     """
 
+    instance: PeriodicTask
     # The rows that the user may see. The admin sets it for each request.
     visible: ClassVar[QuerySet[PeriodicTask]]
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
-from django.contrib import messages
+from django.contrib import admin, messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
@@ -17,14 +17,14 @@ from django.utils.translation import gettext_lazy, ngettext_lazy
 from tenantfair import policy, runs
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.databases import current_alias
+from tenantfair.admin.base.databases import M, current_alias
 from tenantfair.admin.base.links import shown_tenant
-from tenantfair.admin.base.markup import short_id, task_name
-from tenantfair.admin.base.mixins import BoundedAdminMixin, M, ReadOnlyAdminMixin
+from tenantfair.admin.base.markup import short_id, task_name, tenant_cell
+from tenantfair.admin.base.mixins import BoundedAdminMixin, ReadOnlyAdminMixin
 from tenantfair.admin.base.theme import STYLE_SHEETS
 from tenantfair.admin.runs.filters import TENANT, with_typed_tenant
 from tenantfair.db.plans import index_scans_only
-from tenantfair.models import Run
+from tenantfair.models import Batch, Run
 from tenantfair.runs import states
 from tenantfair.runs.actions import single
 
@@ -53,7 +53,7 @@ _LEFT_ALONE: Final = {
 
 
 class RunActionsMixin(ReadOnlyAdminMixin[M]):
-    """What the pages of runs and of batches share: their permissions, and the buttons above a row."""
+    """What the pages of runs and of batches share: their permissions, the tenant, and a row's buttons."""
 
     change_form_template = "tenantfair/admin/run_form.html"
 
@@ -82,6 +82,10 @@ class RunActionsMixin(ReadOnlyAdminMixin[M]):
     ) -> HttpResponse:
         context |= {"checkbox_name": ACTION_CHECKBOX_NAME, "changelist_url": self.list_url(request)}
         return super().render_change_form(request, context, *args, **kwargs)
+
+    @admin.display(description=gettext_lazy("tenant"))
+    def scope(self, obj: Run | Batch) -> Any:
+        return shown_tenant(obj.scope_key, tenant_cell(obj.scope_key))
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -119,12 +119,14 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
     except IncorrectLookupParameters:
         filters = None
     if filters is None or not _has_only_own_filters(request):
-        return _refuse(page, request, _("These filters are not valid. Nothing was changed."))
+        text = _("These filters are not valid. Nothing was changed.")
+        return page.redirect_with(request, text, messages.ERROR)
     if not filters.conditions():
         text = _("Choose a filter first: all runs cannot be changed at once. Nothing was changed.")
-        return _refuse(page, request, text)
+        return page.redirect_with(request, text, messages.ERROR)
     if _names_hidden_tenant(page, request, filters):
-        return _refuse(page, request, _("You can see no run of this tenant. Nothing was changed."))
+        text = _("You can see no run of this tenant. Nothing was changed.")
+        return page.redirect_with(request, text, messages.ERROR)
 
     filters = filters.searching(visible, in_payload=page.has_payload_permission(request))
     matching = _confirmed_runs(visible, filters, progress.asked_at).exclude(task_path__in=action.held_tasks())
@@ -227,8 +229,3 @@ def _query(request: HttpRequest) -> str:
     for name in _PRESENTATION:
         query.pop(name, None)
     return query.urlencode()
-
-
-def _refuse(page: BoundedAdminMixin[Run], request: HttpRequest, text: str) -> HttpResponse:
-    page.message_user(request, text, messages.ERROR)
-    return HttpResponseRedirect(page.url("changelist"))

@@ -20,8 +20,8 @@ from django.utils.translation import gettext_lazy
 from tenantfair import frameworks
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import on_others
-from tenantfair.admin.base.links import Links, shown_tenant, to_scope_key
-from tenantfair.admin.base.markup import code, moment, short_id, tenant_cell, with_detail
+from tenantfair.admin.base.links import Links, to_scope_key
+from tenantfair.admin.base.markup import code, moment, short_id, with_detail
 from tenantfair.admin.base.mixins import Gone, batched_path
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.runs.actions import ACTIONS, CANCEL, RETRY, RUN_NOW, RunActionsMixin, listed_state
@@ -202,10 +202,6 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
     @admin.display(description=gettext_lazy("last error"))
     def last_error(self, obj: Run) -> str:
         return error_summary(obj) or "-"
-
-    @admin.display(description=gettext_lazy("tenant"))
-    def scope(self, obj: Run) -> Any:
-        return shown_tenant(obj.scope_key, tenant_cell(obj.scope_key))
 
     @admin.display(description=gettext_lazy("queue"))
     def short_queue(self, obj: Run) -> SafeString:

@@ -9,7 +9,7 @@ from django import forms
 from django.contrib import messages
 from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied
-from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
@@ -57,14 +57,9 @@ def signal_view(page: BoundedAdminMixin[Run], request: HttpRequest, object_id: s
         raise PermissionDenied
     run = page.get_object(request, unquote(object_id))
     run_url = page.url("change", str(run.pk))
-
-    def back(text: str, level: int) -> HttpResponse:
-        page.message_user(request, text, level)
-        return HttpResponseRedirect(run_url)
-
     not_waiting = _("This run does not wait for a signal. Nothing was sent.")
     if not _awaits_signal(run):
-        return back(not_waiting, messages.WARNING)
+        return page.redirect_with(request, not_waiting, messages.WARNING, run_url)
     form = SignalForm(request.POST if request.method == "POST" else None)
     if form.is_valid():
         try:
@@ -76,11 +71,12 @@ def signal_view(page: BoundedAdminMixin[Run], request: HttpRequest, object_id: s
         except RunBusy:
             form.add_error("payload", _("Another session holds the run at this moment. Try again."))
         except (RunNotActive, RunNotFound):
-            return back(not_waiting, messages.WARNING)
+            return page.redirect_with(request, not_waiting, messages.WARNING, run_url)
         else:
             page.log_change(request, run, "Signalled.")
             record("signal", run.scope_key, before={"task": run.task_path, "queue": run.queue_name})
-            return back(_("The signal was sent, and the run is due."), messages.SUCCESS)
+            text = _("The signal was sent, and the run is due.")
+            return page.redirect_with(request, text, messages.SUCCESS, run_url)
     context = {
         "title": _("Send a signal"),
         "question": _("The run will be due at once, and its task gets this payload."),

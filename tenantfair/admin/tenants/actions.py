@@ -97,8 +97,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         remaining = remove_tenant(tenant, dry_run=True, using=using)
     except InvalidOption:
         text = _("The tenant %s has members. Remove them or give them another parent first.") % name
-        page.message_user(request, text, messages.ERROR)
-        return HttpResponseRedirect(back_url)
+        return page.redirect_with(request, text, messages.ERROR, back_url)
     if request.method == "POST" and not has_begun:
         page.message_user(request, _("This was changed in the meantime. Confirm again."), messages.ERROR)
     if remaining.remains_on is None:

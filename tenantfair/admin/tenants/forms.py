@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 
 from django import forms
 from django.core.exceptions import PermissionDenied, ValidationError
@@ -33,11 +33,6 @@ from tenantfair.policy.domain import has_default_cap
 from tenantfair.policy.options import CONFIGURABLE, Option, options_of
 from tenantfair.policy.queue_overrides import NAMES
 from tenantfair.tenants import TENANTLESS_SCOPE
-
-if TYPE_CHECKING:
-    _PartitionForm = forms.ModelForm[Partition]
-else:
-    _PartitionForm = forms.ModelForm
 
 # The options that have one field each.
 SINGLE_OPTIONS: Final = [option for option in CONFIGURABLE if option.name not in NAMES]
@@ -80,13 +75,14 @@ _OptionFields: Any = type(
 )
 
 
-class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the first base is built above
+class OverrideForm(_OptionFields, forms.ModelForm):  # type: ignore[misc, type-arg]  # the first is built above
     """One tenant's cap override and scheduling options. An empty override inherits the default cap.
 
     An option that the request omits is left unchanged. A tenant can join or leave only the group of a parent
     that is `visible`.
     """
 
+    instance: Partition
     visible: ClassVar[QuerySet[Partition]]
 
     max_active = cap_field(
@@ -178,13 +174,14 @@ class OverrideForm(_OptionFields, _PartitionForm):  # type: ignore[misc]  # the 
         return self.switch.apply(self.pause, version) if self.switch else version
 
 
-class NewOverrideForm(_PartitionForm):
+class NewOverrideForm(forms.ModelForm):  # type: ignore[type-arg]  # not subscriptable at run time
     """A new override, for a tenant that has none or does not exist yet.
 
     A tenant that exists but is not `visible` is refused with `PermissionDenied`, because a form error would
     reveal its override.
     """
 
+    instance: Partition
     visible: ClassVar[QuerySet[Partition]]
     change_url: ClassVar[Callable[[str], str]]
 

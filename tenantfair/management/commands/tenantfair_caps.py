@@ -110,30 +110,24 @@ class Command(DomainCommand):
         tenant_id, cap = _tenant_and_cap(options)
         # Checked before the write: with an override, a tenant whose runs were all deleted looks new.
         warning = unknown_tenant_warning(tenant_id, alias)
-        entry = policy.put_override(tenant_id, cap, expected_version=options["expected_version"], using=alias)
+        entry = policy.put_override(tenant_id, cap, **_write_arguments(alias, options))
         self.warn(warning)
         return _override_answer(entry)
 
     def _reset(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id = _tenant(options["values"], options)
         _require_partition(tenant_id, alias, tenantless="has no override")
-        entry = policy.reset_override(tenant_id, expected_version=options["expected_version"], using=alias)
-        return _override_answer(entry)
+        return _override_answer(policy.reset_override(tenant_id, **_write_arguments(alias, options)))
 
     def _default(self, alias: str, options: dict[str, Any]) -> Answer:
         if options["cap"] is None:
             return _default_answer(policy.get_default(using=alias))
-        return _default_answer(
-            policy.put_default(options["cap"], expected_version=options["expected_version"], using=alias)
-        )
+        return _default_answer(policy.put_default(options["cap"], **_write_arguments(alias, options)))
 
     def _budget(self, alias: str, options: dict[str, Any]) -> Answer:
         if options["budget"] is None:
             return _default_answer(policy.get_default(using=alias))
-        expected = options["expected_version"]
-        return _default_answer(
-            policy.put_scan_budget(options["budget"], expected_version=expected, using=alias)
-        )
+        return _default_answer(policy.put_scan_budget(options["budget"], **_write_arguments(alias, options)))
 
     def _configure(self, alias: str, options: dict[str, Any]) -> Answer:
         tenant_id, changes = _tenant(options["values"], options), _changes(options, _FLAGS)
@@ -156,9 +150,9 @@ class Command(DomainCommand):
         return _options_answer(entry, alias)
 
     def _limit(self, alias: str, options: dict[str, Any]) -> Answer:
-        queue, expected = options["queue"], options["expected_version"]
+        queue = options["queue"]
         changes = _changes(options, _QUEUE_FLAGS)
-        default = policy.limit_queue(queue, expected_version=expected, using=alias, **changes)
+        default = policy.limit_queue(queue, **_write_arguments(alias, options), **changes)
         if problem := queue_problem(queue):
             self.warn(f"Warning: {problem}")
         lines = [f"version {default.version}", *domain_lines(default)]
@@ -169,12 +163,7 @@ class Command(DomainCommand):
             return self._pause_in_policy(alias, options, paused=True)
         tenant_id = _tenant(options["values"], options)
         warning = unknown_tenant_warning(tenant_id, alias)
-        entry = policy.pause(
-            tenant_id,
-            until=options["duration"],
-            expected_version=options["expected_version"],
-            using=alias,
-        )
+        entry = policy.pause(tenant_id, until=options["duration"], **_write_arguments(alias, options))
         self.warn(warning)
         return _options_answer(entry, alias)
 
@@ -183,7 +172,7 @@ class Command(DomainCommand):
             return self._pause_in_policy(alias, options, paused=False)
         tenant_id = _tenant(options["values"], options)
         _require_partition(tenant_id, alias, tenantless="is not paused")
-        entry = policy.resume(tenant_id, expected_version=options["expected_version"], using=alias)
+        entry = policy.resume(tenant_id, **_write_arguments(alias, options))
         inspection = policy.inspect_many([entry.scope_key], count_limit=1, using=alias)[entry.scope_key]
         if inspection.held_by == "paused":
             self.warn("Warning: a pause of its parent, its queue or all work still holds this tenant back.")
@@ -191,7 +180,7 @@ class Command(DomainCommand):
 
     def _pause_in_policy(self, alias: str, options: dict[str, Any], *, paused: bool) -> Answer:
         """Pause or resume the queue or the task that the command line names, or else the domain."""
-        (queue,), expected = options["queues"] or [None], options["expected_version"]
+        (queue,) = options["queues"] or [None]
         if options["tasks"]:
             write: Any = partial(policy.pause_task if paused else policy.resume_task, *options["tasks"])
         elif queue is None:
@@ -200,7 +189,7 @@ class Command(DomainCommand):
             write = partial(policy.pause_queue, queue, until=options["duration"])
         else:
             write = partial(policy.resume_queue, queue)
-        default = write(expected_version=expected, using=alias)
+        default = write(**_write_arguments(alias, options))
         if queue is not None and (problem := queue_problem(queue)):
             self.warn(f"Warning: {problem}")
         if paused and options["tasks"]:
@@ -209,6 +198,10 @@ class Command(DomainCommand):
         if not (default.paused or default.paused_queues or default.paused_tasks):
             lines.append("neither all work nor a queue is paused")
         return Answer("\n".join(lines), _domain_document(default))
+
+
+def _write_arguments(alias: str, options: dict[str, Any]) -> dict[str, Any]:
+    return {"expected_version": options["expected_version"], "using": alias}
 
 
 def _tenant(names: list[str], options: dict[str, Any]) -> str | None:

@@ -7,7 +7,6 @@ import logging
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
-from typing import Any
 
 from tenantfair import frameworks, runs
 from tenantfair.claim.records import Poisoned
@@ -42,9 +41,7 @@ def report_poisoned(logger: logging.Logger, run: Poisoned, worker_id: str | None
         extra=about("run_poisoned", run, worker_id),
         tenant_id=run.tenant_id,
     )
-
-    def facts() -> dict[str, Any]:
-        return about("receiver_left", run, worker_id)
+    facts = partial(about, "receiver_left", run, worker_id)
 
     # The other runs of the same claim or reap must still be reported.
     with all_kept_usable(), hooks.reporting(facts, log=logger), run_tenant(run.tenant_id):

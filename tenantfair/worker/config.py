@@ -54,7 +54,7 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class WorkerOptions:
-    """The arguments of `Worker`, which describes them. Where there is a setting, None stands for it."""
+    """The arguments of `Worker`. Where there is a setting, None stands for it."""
 
     using: str | Iterable[str] | None = None
     concurrency: int | None = None

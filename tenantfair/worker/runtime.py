@@ -54,7 +54,7 @@ class Runtime:
         # Not the heartbeat: on a full server, a slow step of another service would cost leases.
         shared = context.connections.shared()
         for service in (self.completer, large, self.maintenance, self.reporter):
-            service.share(shared)
+            service.shared = shared
         # In the order of their start. The reporter is not listed: it outlasts them, and health ignores it.
         self._services: list[Service] = [
             self.heartbeat,

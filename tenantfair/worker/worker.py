@@ -57,20 +57,11 @@ def _takes_arguments_of(
 class Worker:
     """One worker process's work, from start to drained.
 
-    It serves the database `using`, or several, or by default all of tenantfair's, with `concurrency` threads
-    in all. Raises `UnknownDatabase` for an alias outside `TENANTFAIR["DATABASES"]`.
+    docs/reference/python.md describes the options. Raises `UnknownDatabase` for an alias outside
+    `TENANTFAIR["DATABASES"]`, and `ValueError` for bad `queues` or `reserve`.
 
-    `until_idle` ends it once nothing can be claimed, `max_tasks` after that many starts. It serves
-    `queues`, or all of them if None. Where slots are shared, it lends `reserve` of its threads to no tenant
-    above its share; None means the setting `RESERVE`. Raises `ValueError` for bad `queues` or `reserve`.
-    With `event_loop`, coroutine tasks share one loop, and `concurrency` counts them with the threads.
-
-    It also ends once its process has more than `max_rss` bytes resident. A task that cannot be stopped is
-    left to its thread, unless the worker `owns_process`: then `run()` returns after the other tasks, and the
-    caller must end the process.
-
-    `on_event(name, **facts)` is told of `run_settled` and `run_poisoned`. A time that is None means what the
-    settings say.
+    A task that cannot be stopped is left to its thread, unless the worker `owns_process`: then `run()`
+    returns after the other tasks, and the caller must end the process.
     """
 
     @_takes_arguments_of(WorkerOptions)

@@ -101,7 +101,7 @@ def full_server():
 def hanging(service):
     """Keep `service` in a step during the block, while the others wait only briefly for their turns."""
     has_begun, may_end = threading.Event(), threading.Event()
-    shared = service._shared
+    shared = service.shared
 
     def step():
         has_begun.set()

@@ -106,12 +106,10 @@ def _broker(app: Celery) -> Iterator[CheckMessage]:
             )
             yield Warning("Celery sends its tasks to another broker", hint=hint, id="tenantfair.W201")
         return
-    for is_wrong, detail, hint in (
-        (conf.task_protocol != 2, "task_protocol is not 2", "Remove the setting."),
-        (str(conf.result_backend).startswith("rpc"), "rpc:// needs a broker", f'Use "{options.URL}".'),
-    ):
-        if is_wrong:
-            yield Error(f"Celery's {detail}", hint=hint, id="tenantfair.E202")
+    if conf.task_protocol != 2:
+        yield Error("Celery's task_protocol is not 2", hint="Remove the setting.", id="tenantfair.E202")
+    if str(conf.result_backend).startswith("rpc"):
+        yield Error("Celery's rpc:// needs a broker", hint=f'Use "{options.URL}".', id="tenantfair.E202")
 
 
 def _other_brokers(app: Celery) -> Iterator[CheckMessage]:

@@ -7,8 +7,8 @@ tells no one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from dataclasses import replace
 from datetime import timedelta
@@ -30,6 +30,7 @@ from tenantfair.contrib.celery.messages import JOIN, OWN_TASKS, Message
 from tenantfair.contrib.celery.tasks import database
 from tenantfair.contrib.celery.transport import with_database
 from tenantfair.core import payloads
+from tenantfair.core.context_variables import override
 from tenantfair.exceptions import RunBusy, RunNotActive, RunNotFound
 from tenantfair.runs.actions.single import run_now
 from tenantfair.runs.new import Preparation
@@ -60,7 +61,8 @@ def _sending_chords(apply_async: Callable[..., Any]) -> Callable[..., Any]:
         if (chord := _announced.get()) is None or options.get("task_id") != chord.header.id:
             return apply_async(*args, **options)
         _announced.set(None)
-        with _holding() as messages:
+        messages: list[Message] = []
+        with override(current.held, messages):
             result = apply_async(*args, **options)
         _send(chord, messages)
         return result
@@ -76,11 +78,8 @@ def _all_or_none(send: Callable[..., Any]) -> Callable[..., Any]:
         if current.deferred.get() is not None:
             return send(*args, **options)
         writes: list[current.Write] = []
-        before = current.deferred.set(writes)
-        try:
+        with override(current.deferred, writes):
             result = send(*args, **options)
-        finally:
-            current.deferred.reset(before)
         if writes:
             with_database(partial(_commit, writes))
         return result
@@ -102,17 +101,6 @@ group.apply_async = _all_or_none(_sending_chords(group.apply_async))
 celery.chord.run = _all_or_none(celery.chord.run)
 
 
-@contextmanager
-def _holding() -> Iterator[list[Message]]:
-    """Collect the messages that the block publishes, instead of creating their runs."""
-    messages: list[Message] = []
-    before = current.held.set(messages)
-    try:
-        yield messages
-    finally:
-        current.held.reset(before)
-
-
 def _send(chord: _Chord, messages: list[Message]) -> None:
     join_id = canvas.join_id(chord.header.id)
     sent = {message.task_id for message in messages}
@@ -123,7 +111,8 @@ def _send(chord: _Chord, messages: list[Message]) -> None:
     for first in messages[:1]:
         route = {"queue": first.queue, "priority": first.priority, "root_id": first.headers.get("root_id")}
     send = partial(chord.app.send_task, add_to_parent=False, **route)
-    with _holding() as own:
+    own: list[Message] = []
+    with override(current.held, own):
         members = [member.as_tuple() for member in chord.header.results]
         send(join.name, (members, unsent, chord.body), task_id=join_id, countdown=_LONGEST_PAUSE)
         send(wake.name, (join_id, True))

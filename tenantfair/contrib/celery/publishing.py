@@ -118,12 +118,12 @@ def default_tenant() -> TenantKey | Tenantless:
     """Return the tenant of a run for which the project's `TENANT` function is not asked."""
     # Without the request's refusal, because a stored result or a revoke executes nothing.
     with tenant_from(chosen_tenant()):
-        return _tenant(None, _current_tenant(task_named(OWN_TASKS)))
+        return _tenant(None, run_defaults(task_named(OWN_TASKS)).tenant())
 
 
 def new_run(message: Message) -> runs.NewRun:
     task = task_named(message.name)
-    tenant = _tenant(message, unless_refused(_other_schema(message, task)) or _current_tenant(task))
+    tenant = _tenant(message, unless_refused(_other_schema(message, task)) or run_defaults(task).tenant())
     if current.is_for_loop.get() and not message.is_celerys_own and _is_public_by_default(tenant):
         raise InvalidTenant(
             "an event loop does not know the request's schema: write `await sync_to_async(task.delay)(...)`"
@@ -154,10 +154,6 @@ def run_priority(message: Message) -> int:
         return 0
     priority = max(0, min(message.priority, _HIGHEST_PRIORITY))
     return -priority if options.first_priority() == "lowest" else priority
-
-
-def _current_tenant(task: CeleryTask) -> TenantKey | Tenantless | None:
-    return run_defaults(task).tenant()
 
 
 def _other_schema(message: Message, task: CeleryTask) -> str | None:

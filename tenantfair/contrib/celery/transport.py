@@ -20,6 +20,7 @@ from tenantfair.contrib.celery import beat, control, current, inspection, option
 from tenantfair.contrib.celery.exceptions import BrokerBacklogFull, BrokerUnavailable, NotSupported
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import publish
+from tenantfair.core.context_variables import override
 from tenantfair.db import sqlstates
 from tenantfair.db.other_connections import on_other_connections, pooled_aliases
 from tenantfair.exceptions import BacklogFull
@@ -253,11 +254,8 @@ def from_any_thread(function: Callable[[], T]) -> T:
     its connections, which Django's pool would then never get back.
     """
     if has_running_loop():
-        before = current.is_for_loop.set(True)
-        try:
+        with override(current.is_for_loop, True):
             return on_other_connections(for_job(function))
-        finally:
-            current.is_for_loop.reset(before)
     if current.attempt.get() is not None:  # the worker takes a task's connections back
         return function()
     unopened = [connections[alias] for alias in pooled_aliases() if connections[alias].connection is None]

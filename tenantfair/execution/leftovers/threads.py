@@ -170,8 +170,7 @@ def on_connect(connection: Any, **_: Any) -> None:
 
 
 def _watch_of(connection: Any) -> _Watched | None:
-    watched: _Watched | None = getattr(connection, "_tenantfair_watch", None)
-    return watched
+    return getattr(connection, "_tenantfair_watch", None)
 
 
 def close_own() -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
-from typing import NamedTuple
 
 import psycopg
 from django.db import Error
@@ -20,11 +19,6 @@ from tenantfair.telemetry.logs import EventLog
 log = EventLog(logging.getLogger("tenantfair.worker"))
 
 
-class _State(NamedTuple):
-    atomic_blocks: int = 0
-    in_transaction: bool = False
-
-
 class OpenTransactions:
     """Rolls back the transactions that a task leaves open. Create it before the task.
 
@@ -33,7 +27,7 @@ class OpenTransactions:
 
     def __init__(self) -> None:
         self._before = {
-            connection.alias: _State(len(connection.atomic_blocks), in_transaction(connection))
+            connection.alias: (len(connection.atomic_blocks), in_transaction(connection))
             for connection in own_connections()
         }
 
@@ -51,9 +45,9 @@ class OpenTransactions:
         """Roll back the transactions that the task began, and return the aliases on which work was lost."""
         lost = []
         for connection in own_connections():
-            before = self._before.get(connection.alias, _State())
-            blocks = connection.atomic_blocks[before.atomic_blocks :]
-            if not blocks and (before.in_transaction or not in_transaction(connection)):
+            depth, was_open = self._before.get(connection.alias, (0, False))
+            blocks = connection.atomic_blocks[depth:]
+            if not blocks and (was_open or not in_transaction(connection)):
                 continue
             log_left_open(connection)
             try:
@@ -62,7 +56,7 @@ class OpenTransactions:
                 for block in reversed(blocks):
                     connection.set_rollback(True)
                     block.__exit__(None, None, None)
-                if not before.in_transaction and in_transaction(connection):
+                if not was_open and in_transaction(connection):
                     connection.rollback()
                     connection.set_autocommit(connection.settings_dict["AUTOCOMMIT"])
             except Error:

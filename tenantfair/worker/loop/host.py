@@ -148,7 +148,7 @@ class Host:
             blocked += 1
             # A late check blames nobody. It counts towards giving up, because the turn may hold the GIL.
             if checked_at - previous < _LATE_SECONDS:
-                stalls.note_block()
+                stalls.blocked_at = time.monotonic()
                 if turn.guest is not None:
                     self._strike(turn.guest, grace)
             if turn.guest is not None:

@@ -77,9 +77,6 @@ class Stalls:
             self.turn = self._round_began_at = None
             self._round_parts.clear()
 
-    def note_block(self) -> None:
-        self.blocked_at = time.monotonic()
-
     def delay_of(self, guest: Guest) -> float:
         """Return for how long others have held the loop up since its start."""
         with self._lock:

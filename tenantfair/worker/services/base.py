@@ -39,12 +39,9 @@ class Service(ABC):
         self._wakeup = wakeup or Wakeup()
         # Failed steps in a row, for back-off.
         self._failures = 0
-        self._shared: SharedConnection | None = None
+        # If it is set before the start, each step is taken on it, in turn with other services.
+        self.shared: SharedConnection | None = None
         self._thread = threading.Thread(target=self._main, name=f"tenantfair-{self.name}", daemon=True)
-
-    def share(self, connection: SharedConnection) -> None:
-        """Take each step on `connection`, in turn with other services. Call it before the start."""
-        self._shared = connection
 
     def start(self) -> None:
         self._thread.start()
@@ -75,7 +72,7 @@ class Service(ABC):
         """Take steps in the calling thread until `stop()`."""
         with (
             self.context.connections.own() if self.keeps_connection else nullcontext(),
-            self._shared.joined() if self._shared else nullcontext(),
+            self.shared.joined() if self.shared else nullcontext(),
         ):
             while self._wait():
                 with self._turn():
@@ -84,7 +81,7 @@ class Service(ABC):
                 self._on_stop()
 
     def _turn(self) -> AbstractContextManager[None]:
-        return self._shared.turn() if self._shared else nullcontext()
+        return self.shared.turn() if self.shared else nullcontext()
 
     def _announce(self, send: Callable[[], object]) -> None:
         self.context.announcements.start("announcements", hooks.reporting(kind=BaseException)(send))

@@ -379,9 +379,7 @@ class Dispatcher(Service):
         except Exception:  # whatever it is, a lease without a thread must not be renewed for ever
             metrics.increment("tenantfair_worker_events_total", event="launch_error")
             message = "Run %s could not be started and is released"
-            self.log.error(
-                "launch_failed", message, held.lease.run_id, exc_info=True, **run_facts(held.lease)
-            )
+            self.log.error("launch_failed", message, lease.run_id, exc_info=True, **run_facts(lease))
             return False
         self.has_started_tasks = True
         return True

@@ -194,17 +194,14 @@ def _is_safe_to_fork(own: int) -> bool:
 
 def _keeps_native_threads() -> bool:
     """Return whether threads that Python does not know outlast a fork. OpenBLAS, in NumPy, ends its own."""
-    if _thread_count() > 1 and os.fork() == 0:
+    process = psutil.Process()
+    if process.num_threads() > 1 and os.fork() == 0:
         os._exit(0)
     # A thread is still listed for a moment after it has been joined.
     give_up_at = time.monotonic() + _THREAD_END_SECONDS
-    while _thread_count() > 1 and time.monotonic() < give_up_at:
+    while process.num_threads() > 1 and time.monotonic() < give_up_at:
         time.sleep(0.01)
-    return _thread_count() > 1
-
-
-def _thread_count() -> int:
-    return psutil.Process().num_threads()
+    return process.num_threads() > 1
 
 
 def _receive(connection: Connection[Any, Any], seconds: float | None) -> Any:

@@ -78,7 +78,7 @@ types: $(VENV)/.types ## Check the types with mypy
 docs: $(VENV)/.docs ## Build the documentation site into build/docs (SERVE=1: serve it)
 	@$(PY) -m mkdocs $(if $(SERVE),serve,build) $(ARGS)
 
-reference: $(VENV)/.lint ## Write the manual's signatures and its tables of checks, findings and metrics
+reference: $(VENV)/.lint ## Write the manual's signatures and its tables of findings and metrics
 	@$(PY) -m tests.docs.reference
 
 pictures: $(VENV)/.browser ## Take the pictures of the admin in docs/pictures (needs Chromium)

@@ -44,6 +44,7 @@ from tenantfair.conf import get_settings
 from tenantfair.conf.values import WITHOUT_TENANT
 from tenantfair.core import payloads
 from tenantfair.core.task_options import MAX_RETRY_LIMIT, options_of, require_arguments_fit, takes_keyword
+from tenantfair.core.task_paths import UnknownTask
 from tenantfair.core.values import require_listed_queue, supports_priorities, task_priority
 from tenantfair.current.task_results import CURRENT, ResultOwner, RunResult, named_owner, results_of
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
@@ -202,7 +203,6 @@ class TenantFairBackend(BaseTaskBackend):
         Raises `TaskResultDoesNotExist` for any other id, and `TaskResultMismatch` for an unknown task.
         """
         from tenantfair import runs
-        from tenantfair.execution import UnknownTask
         from tenantfair.execution.resolve import resolve
         from tenantfair.execution.results import from_view
 

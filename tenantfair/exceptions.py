@@ -244,12 +244,16 @@ class WorkerNotFound(TenantFairError, LookupError):
         super().__init__(f"no live worker has the id {worker_id!r:.80}")
 
 
-class RunNotFound(TenantFairError, LookupError):
-    """No run has this id."""
+class _RunError(TenantFairError):
+    """An error about the run with the id `run_id`."""
 
     def __init__(self, run_id: UUID) -> None:
         self.run_id = run_id
         super().__init__(str(run_id))
+
+
+class RunNotFound(_RunError, LookupError):
+    """No run has this id."""
 
 
 class BatchNotFound(RunNotFound):
@@ -283,12 +287,8 @@ class BatchPruned(DoNotRetry):
         return f"members of batch {self.batch_id} have been pruned with their results; enqueue a new batch"
 
 
-class RunExists(TenantFairError):
+class RunExists(_RunError):
     """A run with this id is already there; the caller's transaction is still usable."""
-
-    def __init__(self, run_id: UUID) -> None:
-        self.run_id = run_id
-        super().__init__(str(run_id))
 
 
 class BacklogFull(TenantFairError):
@@ -329,12 +329,8 @@ class UniqueKeyBusy(TenantFairError, OperationalError):
     """
 
 
-class RunBusy(TenantFairError):
+class RunBusy(_RunError):
     """Another session holds the run's row, or its tenant's count; nothing was changed, try again."""
-
-    def __init__(self, run_id: UUID) -> None:
-        self.run_id = run_id
-        super().__init__(str(run_id))
 
 
 class RunNotActive(TenantFairError):
@@ -346,9 +342,5 @@ class RunNotActive(TenantFairError):
         super().__init__(f"{run_id} is {state}")
 
 
-class StaleClaim(TenantFairError):
+class StaleClaim(_RunError):
     """The claim's token or checkpoint number is no longer the stored one; nothing was written."""
-
-    def __init__(self, run_id: UUID) -> None:
-        self.run_id = run_id
-        super().__init__(str(run_id))

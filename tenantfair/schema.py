@@ -243,7 +243,6 @@ def _faulty(kind: str, name: str, fault: str) -> Problem:
 
 
 def tables() -> list[str]:
-    """Return the names of all the app's tables."""
     return [*(model._meta.db_table for model in apps.get_app_config(APP).get_models()), *_OTHER_COLUMNS]
 
 

@@ -29,8 +29,8 @@ from tenantfair.current import run_metadata
 from tenantfair.db import Database, scopes
 from tenantfair.db.transactions import kept_usable
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.execution import LeaseMonitor, RunContext, ctrl_c, in_memory
-from tenantfair.execution.context import Attempt
+from tenantfair.execution import RunContext, ctrl_c, in_memory
+from tenantfair.execution.context import Attempt, LeaseMonitor
 from tenantfair.execution.ended import Ended, EndState, stored_end
 from tenantfair.execution.execute import Steps
 from tenantfair.execution.isolation import SharedCaches

@@ -11,8 +11,8 @@ from django.core.checks import run_checks
 
 import tenantfair
 from tenantfair import conf, frameworks
+from tenantfair.core.task_paths import UnknownTask, find_task
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.execution.resolve import UnknownTask, find_task
 
 PACKAGE = Path(tenantfair.__file__).parent
 

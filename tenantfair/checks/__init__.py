@@ -1,4 +1,4 @@
-"""System checks. Ids are stable; `CHECKS` lists each with what it means and what to do.
+"""System checks. Their ids are stable.
 
 Checks that ask the database run only for the aliases they are given, as `check --database` and `migrate` do.
 No check reports unapplied migrations: Django does, and `migrate` must pass the checks to apply them.
@@ -22,7 +22,7 @@ from django.utils.module_loading import import_string
 
 from tenantfair import frameworks, schema
 from tenantfair.backend import Options, TenantFairBackend, schema_problem
-from tenantfair.checks.catalog import CHECKS
+from tenantfair.checks.hints import HINTS
 from tenantfair.compat import InvalidTaskBackend
 from tenantfair.conf import get_settings, tenant_model
 from tenantfair.conf.values import Settings
@@ -36,8 +36,6 @@ from tenantfair.exceptions import ConfigurationError
 from tenantfair.immediate import ImmediateBackend
 from tenantfair.models import Run
 from tenantfair.periodic.entries import InvalidEntry, read_named
-
-__all__ = ["CHECKS", "register_checks"]
 
 
 def register_checks() -> None:
@@ -58,7 +56,7 @@ def register_checks() -> None:
 
 def _message(check_id: str, detail: str) -> CheckMessage:
     level = Error if check_id.startswith("tenantfair.E") else Warning
-    return level(detail, hint=CHECKS[check_id].hint, id=check_id)
+    return level(detail, hint=HINTS[check_id], id=check_id)
 
 
 def _settings() -> Settings | None:
@@ -284,7 +282,8 @@ def check_database(
     asked = [alias for alias in _aliases(settings) if alias in (databases or ())]
     messages = [message for alias in asked for message in _database_messages(alias)]
     for framework in _frameworks():
-        messages += framework.check_runs([alias for alias in asked if _has_runs(alias)])
+        with_runs = [alias for alias in asked if not _is_foreign(alias) and schema.has_tables(alias)]
+        messages += framework.check_runs(with_runs)
     pair = {settings.database, settings.listen_database or settings.database}
     can_compare = len(pair) == 2 and pair <= set(databases or ()) and not any(map(_is_foreign, pair))
     if can_compare and len({Database(alias).one("database_identity") for alias in pair}) > 1:
@@ -295,10 +294,6 @@ def check_database(
 
 def _is_foreign(alias: str) -> bool:
     return connections[alias].vendor != "postgresql"
-
-
-def _has_runs(alias: str) -> bool:
-    return not _is_foreign(alias) and schema.has_tables(alias)
 
 
 def _database_messages(alias: str) -> list[CheckMessage]:

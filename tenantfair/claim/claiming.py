@@ -13,9 +13,9 @@ from django.db import DatabaseError
 
 from tenantfair import databases
 from tenantfair.claim.decode import another_shape, was_contended, with_payloads, without_zones
-from tenantfair.claim.engines import TenantFair, get_engine
+from tenantfair.claim.engines import Engine, TenantFair, get_engine
 from tenantfair.claim.observe import observed, summarize
-from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Lease, Plan, Preference
+from tenantfair.claim.records import Answer, Call, ClaimBatch, Lease, Plan, Preference
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, prepared, sqlstates
 from tenantfair.exceptions import ClaimUnavailable, ConfigurationError

@@ -14,7 +14,7 @@ from tenantfair.claim.decode import (
     rows_of_kind,
     split_off_aside,
 )
-from tenantfair.claim.records import Answer, Call, ClaimBatch, Engine, Plan, Preference
+from tenantfair.claim.records import Answer, Call, ClaimBatch, Plan, Preference
 from tenantfair.conf import get_settings
 from tenantfair.db.prepared import text_array
 from tenantfair.sql import load
@@ -84,9 +84,9 @@ class Legacy:
         return ClaimBatch(leases=leases, poisoned=poisoned, call=call)
 
 
+Engine = TenantFair | Legacy
 _ENGINES: Final[dict[str, Engine]] = {engine.name: engine for engine in (TenantFair(), Legacy())}
 
 
 def get_engine() -> Engine:
-    """Return the engine that `settings.TENANTFAIR` names."""
     return _ENGINES[get_settings().engine]

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from tenantfair.claim.records import ClaimBatch, Engine
+from tenantfair.claim.engines import Engine
+from tenantfair.claim.records import ClaimBatch
 from tenantfair.exceptions import ClaimUnavailable
 from tenantfair.signals import claim_observed
 

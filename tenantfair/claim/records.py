@@ -1,4 +1,4 @@
-"""The records that a claim returns, and the interface of an engine."""
+"""The records that a claim returns."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple
 from uuid import UUID
 
 WorkClass = Literal["admitted_ready", "queued_ready", "expired"]
@@ -161,15 +161,3 @@ class Answer(NamedTuple):
 
     columns: Sequence[str]
     rows: Sequence[tuple[Any, ...]]
-
-
-class Engine(Protocol):
-    """A way of choosing which runs to claim."""
-
-    name: str
-
-    def plan(self, *, demand: int, preference: Preference | None, now: datetime | None = None) -> Plan:
-        """Return the statement that claims up to `demand` runs; `now=None` is the database's clock."""
-
-    def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:
-        """Turn the rows of one call into a batch. Raises `ClaimUnavailable` for an error row."""

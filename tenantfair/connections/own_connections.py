@@ -25,5 +25,4 @@ def own_connections() -> list[Any]:
 
 
 def close_own_connections() -> None:
-    """Close the connections of this thread."""
     connections_now().close_all()

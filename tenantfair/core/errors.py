@@ -67,7 +67,6 @@ def linked(error: BaseException) -> list[BaseException]:
 
 
 def frames_of(error: BaseException) -> list[FrameType]:
-    """Return the frames of the traceback of `error`."""
     return [frame for frame, _ in traceback.walk_tb(_slot(error, "__traceback__"))]
 
 

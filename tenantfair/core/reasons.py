@@ -31,7 +31,6 @@ NOT_DUE: Final[tuple[NotDue, ...]] = get_args(NotDue)
 # More workers do not shorten these waits.
 LIMIT_CAUSES: Final[tuple[Cause, ...]] = (*get_args(Limit), "behind_key")
 CAUSES: Final[tuple[Cause, ...]] = get_args(Cause)
-REASONS: Final[tuple[Reason, ...]] = get_args(Reason)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

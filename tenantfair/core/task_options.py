@@ -159,12 +159,10 @@ def _positive_seconds(value: object, what: str, without: str) -> float:
 
 
 def validate_expires(value: object) -> float:
-    """Return a duration for `expires` in seconds, or raise `InvalidRun`."""
     return _positive_seconds(value, "expires", "no expiry")
 
 
 def validate_timeout(value: object) -> float:
-    """Return a time limit in seconds, or raise `InvalidRun`."""
     return _positive_seconds(value, "timeout", "the default")
 
 

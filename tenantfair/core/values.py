@@ -108,7 +108,6 @@ def label(value: object, *, what: str) -> str:
 
 
 def callback(value: T, *, what: str) -> T:
-    """Return `value`. Raises `InvalidRun` unless it is None or callable."""
     if value is not None and not callable(value):
         raise InvalidRun(f"{what} is a callable, not {type(value).__name__}")
     return value

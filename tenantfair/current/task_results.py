@@ -36,7 +36,6 @@ class RunResult(AnyTaskResult):
     __slots__ = ()
 
     def refresh(self) -> None:
-        """Reload the result from its run."""
         with results_of(ALL_TENANTS):
             super().refresh()
 

@@ -68,8 +68,6 @@ class Database:
             )
         return self
 
-    # Statements
-
     def execute(self, name: str, params: Params = None) -> int:
         """Run a statement and return the number of rows that it affected."""
         with self.connection.cursor() as cursor:
@@ -125,8 +123,6 @@ class Database:
         now: datetime = self.value("utc_now")
         return now.replace(tzinfo=UTC)
 
-    # Transactions
-
     def savepoint(self) -> AbstractContextManager[object]:
         """Keep an error in the block from breaking the caller's transaction, if there is one."""
         return transaction.atomic(using=self.alias) if self.in_transaction else nullcontext()
@@ -169,8 +165,6 @@ class Database:
         yield
         if not through_commit:
             self.execute("set_lock_timeout", [before])
-
-    # Conflicts
 
     def is_contention(self, error: OperationalError) -> bool:
         """Return whether the atomic block that `error` has ended may succeed if it is tried again."""

@@ -5,7 +5,6 @@ A query cache cannot see what SQL functions and triggers write.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from importlib import import_module
 from typing import Any
 
@@ -37,11 +36,7 @@ def exempt_from_cachalot() -> None:
     config = import_module("cachalot.settings").cachalot_settings
     convert = config.converters["CACHALOT_UNCACHABLE_TABLES"]
     ours = {model._meta.db_table for model in apps.get_app_config("tenantfair").get_models()}
-
-    def with_ours(tables: Iterable[str]) -> frozenset[str]:
-        return frozenset({*convert(tables), *ours})
-
-    config.converters["CACHALOT_UNCACHABLE_TABLES"] = with_ours
+    config.converters["CACHALOT_UNCACHABLE_TABLES"] = lambda tables: frozenset({*convert(tables), *ours})
     # cachalot may have loaded its settings already.
     config.CACHALOT_UNCACHABLE_TABLES = frozenset({*config.CACHALOT_UNCACHABLE_TABLES, *ours})
 

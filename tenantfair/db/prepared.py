@@ -42,6 +42,7 @@ def fetch(
     zone, and JSON must be selected as text.
     """
     session, params = _session(connection), params or {}
+    cursor: Any
     with connection.wrap_database_errors, _PreparingCursor(session) as cursor:
         cursor.format = Format.BINARY
         if connection.queries_logged:

@@ -95,7 +95,6 @@ def is_refusal(error: BaseException) -> bool:
 
 
 def is_denied(error: BaseException) -> bool:
-    """Return whether `error` says that the database role lacks a privilege."""
     return sqlstate(error) == INSUFFICIENT_PRIVILEGE
 
 

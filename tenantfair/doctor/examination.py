@@ -12,11 +12,12 @@ from django.db.models import Q
 
 from tenantfair import databases, schema
 from tenantfair.core.display import scope_label
+from tenantfair.core.task_paths import UnknownTask
 from tenantfair.db import Database
 from tenantfair.doctor import batches, stalls
 from tenantfair.doctor.identities import identities_behind
 from tenantfair.doctor.kinds import KINDS, MISFITS, UNCLAIMABLE, UNREADABLE, Severity
-from tenantfair.execution.resolve import UnknownTask, resolve
+from tenantfair.execution.resolve import resolve
 from tenantfair.models import Partition
 from tenantfair.monitoring import Figures, Thresholds
 from tenantfair.monitoring.findings import find, snapshots

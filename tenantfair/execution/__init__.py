@@ -2,22 +2,9 @@
 
 from __future__ import annotations
 
-from tenantfair.execution.context import (
-    AttemptEnded,
-    LeaseMonitor,
-    RunContext,
-)
+from tenantfair.execution.context import AttemptEnded, RunContext
 from tenantfair.execution.control import TaskInterrupted
 from tenantfair.execution.ended import Ended
 from tenantfair.execution.execute import execute
-from tenantfair.execution.resolve import UnknownTask
 
-__all__ = [
-    "AttemptEnded",
-    "Ended",
-    "LeaseMonitor",
-    "RunContext",
-    "TaskInterrupted",
-    "UnknownTask",
-    "execute",
-]
+__all__ = ["AttemptEnded", "Ended", "RunContext", "TaskInterrupted", "execute"]

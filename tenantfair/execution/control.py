@@ -298,7 +298,6 @@ class CallControl:
 
     @property
     def waits_for_lock(self) -> bool:
-        """Whether the call appears to wait for a lock."""
         return self.thread is not None and any(map(locks.waits_for_lock, (self.thread, self.loop_thread)))
 
     def stack(self) -> TracebackType | None:

@@ -29,6 +29,7 @@ from tenantfair.compat import AnyTask, TaskResultStatus, copy_task, signals, tas
 from tenantfair.conf import get_settings
 from tenantfair.core import errors, payloads
 from tenantfair.core.task_options import asked_wait, options_of, require_arguments_fit
+from tenantfair.core.task_paths import UnknownTask
 from tenantfair.current import run_metadata
 from tenantfair.db.transactions import all_kept_usable
 from tenantfair.exceptions import InvalidPayload, RetryAfter, SchemaNotReady, TaskTimeout
@@ -42,7 +43,7 @@ from tenantfair.execution.context import (
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.leftovers import keeping_schema, processes
-from tenantfair.execution.resolve import MOST_MISFITS, UnknownTask, is_refused_call, resolve
+from tenantfair.execution.resolve import MOST_MISFITS, is_refused_call, resolve
 from tenantfair.execution.results import change, from_lease, task_errors
 from tenantfair.execution.sessions import task as sessions
 from tenantfair.execution.sessions.transactions import OpenTransactions

@@ -12,12 +12,13 @@ from tenantfair import frameworks, runs
 from tenantfair.claim.records import Poisoned
 from tenantfair.compat import signals, task_backends
 from tenantfair.core.errors import error_record
+from tenantfair.core.task_paths import UnknownTask
 from tenantfair.current import run_metadata
 from tenantfair.db import scopes
 from tenantfair.db.tenant_schemas import schema_restored
 from tenantfair.db.transactions import all_kept_usable
 from tenantfair.exceptions import RunNotFound, RunPoisoned
-from tenantfair.execution.resolve import UnknownTask, resolve
+from tenantfair.execution.resolve import resolve
 from tenantfair.execution.results import change, from_view, task_errors
 from tenantfair.runs.notifying import announcing, hooks
 from tenantfair.runs.notifying.log_facts import about

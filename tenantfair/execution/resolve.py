@@ -7,9 +7,7 @@ from traceback import walk_tb
 from typing import Final
 
 from tenantfair.compat import AnyTask, copy_task, task_backends
-from tenantfair.core.task_paths import UnknownTask, find_task, require_allowed_module
-
-__all__ = ["MOST_MISFITS", "UnknownTask", "find_task", "is_refused_call", "require_allowed_module", "resolve"]
+from tenantfair.core.task_paths import UnknownTask, find_task
 
 # How often a run is abandoned before arguments that do not fit fail it. The pauses add up to 1 to 2 hours.
 MOST_MISFITS: Final = 50

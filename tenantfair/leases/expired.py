@@ -77,7 +77,6 @@ def oldest(limit: int, among: QuerySet[Any] | None, using: str | None) -> list[t
 
 
 def validate_selection(limit: object, among: object) -> None:
-    """Raise `InvalidOption` unless `limit` is a positive integer and `among` None or a queryset of runs."""
     if not is_integer(limit, 1, MAX_CAP):
         raise InvalidOption("limit", f"a limit is an integer in 1..{MAX_CAP}, not {shown(limit)}")
     if among is not None and not (

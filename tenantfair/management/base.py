@@ -285,7 +285,6 @@ def typed_tenant(text: str) -> str:
 
 
 def unknown_tenant_warning(tenant_id: str | None, alias: str) -> str | None:
-    """Return a warning with a suggestion if no run has named this tenant."""
     if tenant_id is None or is_known(tenant_id, using=alias):
         return None
     return f"Warning: no run has named the tenant {quoted(tenant_id)}.{suggestion(tenant_id, alias)}"

@@ -12,7 +12,6 @@ from functools import cache, lru_cache
 from threading import Lock
 from typing import Any, Final
 
-from tenantfair.metrics import by_task
 from tenantfair.metrics.families import FAMILIES, OTHER, Histogram
 from tenantfair.signals import claim_observed
 
@@ -81,13 +80,6 @@ def take() -> dict[Key, float]:
 def merge(exported: Mapping[Key, float]) -> None:
     """Add what another process has counted."""
     _add(exported.items())
-
-
-def reset() -> None:
-    """Clear all counters and histograms. Use it in tests and after a fork."""
-    by_task.take()
-    with _lock:
-        _values.clear()
 
 
 def _count_claim(

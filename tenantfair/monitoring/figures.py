@@ -254,7 +254,6 @@ class Figures:
         return {cause: worst[cause] for cause in CAUSES if cause in worst}
 
     def waits(self) -> list[Wait]:
-        """Return the waits of all measured tenants."""
         return [wait for tenant in self.tenants for wait in tenant.waits]
 
     @cached_property

@@ -33,20 +33,16 @@ class Route:
 
     @property
     def source_database(self) -> Database:
-        """The database that the tenant leaves."""
         return Database(self.source)
 
     @property
     def target_database(self) -> Database:
-        """The database that the tenant moves to."""
         return Database(self.target)
 
     def partition(self, alias: str) -> QuerySet[Partition]:
-        """Return the query for the tenant's partition on `alias`."""
         return Partition.objects.using(alias).filter(scope_key=self.tenant)
 
     def unfinished(self, alias: str) -> QuerySet[Run]:
-        """Return the tenant's unfinished runs on `alias`."""
         return Run.objects.using(alias).filter(in_states(UNFINISHED), scope_key=self.tenant)
 
     def unfinished_ids(self, *conditions: Q) -> list[int]:
@@ -64,7 +60,6 @@ class Route:
         return None if following is None else Route(self.tenant, self.target, listed(following))
 
     def periodic_tasks(self) -> QuerySet[PeriodicTask]:
-        """Return the tenant's periodic tasks on the source."""
         return PeriodicTask.objects.using(self.source).filter(tenant=self.tenant)
 
     def claimed(self) -> QuerySet[Run]:

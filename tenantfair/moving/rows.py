@@ -23,7 +23,6 @@ Row = dict[str, str | None]
 
 
 def chunks(ids: Sequence[K], size: int) -> Iterator[Sequence[K]]:
-    """Split `ids` into parts of at most `size`."""
     return (ids[start : start + size] for start in range(0, len(ids), size))
 
 
@@ -87,7 +86,6 @@ def delete_silently(rows: QuerySet[Any]) -> None:
 
 
 def reference_error(alias: str, tables: set[str]) -> MoveRefused:
-    """Return the error for rows that cannot leave `alias` because rows of `tables` refer to them."""
     return MoveRefused(
         f"rows of {', '.join(sorted(tables))} on {alias!r} refer to the tenant's unfinished runs or"
         " periodic tasks, or to an unfinished batch or its runs; clear these foreign keys first"

@@ -19,8 +19,8 @@ from tenantfair.compat import AnyTask
 from tenantfair.conf import get_settings
 from tenantfair.core.cron import normal_form
 from tenantfair.core.task_options import options_of, require_arguments_fit
+from tenantfair.core.task_paths import UnknownTask, find_task
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
-from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.parsing.quantities import read_seconds, shown
 from tenantfair.parsing.spelling import suggestion
 from tenantfair.periodic.schedules import Cron, Every, Schedule

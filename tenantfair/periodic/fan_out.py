@@ -40,7 +40,6 @@ class Progress:
 
     @classmethod
     def loads(cls, text: str) -> Self:
-        """Return the progress that `dumps()` has written."""
         stored = json.loads(text)
         tick = datetime.fromisoformat(stored["tick"])
         return cls(tick, stored["after"], stored["is_passed"], set(stored["owed"]), Counter(stored["counts"]))

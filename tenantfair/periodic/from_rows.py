@@ -144,8 +144,6 @@ class RowTicker(Ticker):
         has_progress, self._has_progress = self._has_progress, False
         return 0 if has_progress else SOON
 
-    # Choosing rows
-
     def _read(self, now: datetime) -> list[dict[str, Any]]:
         """Return the due rows, or in a backlog a share of those of each of the next tenants."""
         with without_waiting(self._database):
@@ -205,8 +203,6 @@ class RowTicker(Ticker):
         if due.tick is not None and (row["found_at"] is None or row["found_at"] < due.tick):
             due.is_skipped = entry.skips(due.tick, now if row["last_error"] else self._watching_since)
         return due
-
-    # Preparing runs
 
     def _distribute(self, rows: Sequence[_Due]) -> list[_Due]:
         """Start a call for each tenant whose rows need the project's code. Prepare and return the others."""
@@ -272,8 +268,6 @@ class RowTicker(Ticker):
             home.now()  # fails, if the database is down, before any row is locked
             self._commit(own, now, home)
         return []
-
-    # Committing
 
     def _commit(self, rows: list[_Due], now: datetime, home: Database) -> None:
         """Enqueue the runs on `home` and move the rows on, in transactions that are each short."""

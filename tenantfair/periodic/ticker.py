@@ -150,7 +150,6 @@ class Ticker:
         self.log.warning("periodic_busy", message, name, tick, tenants, periodic=name)
 
     def _report_failure(self, name: str, error: BaseException) -> None:
-        """Report a periodic task that could not be fired."""
         metrics.increment("tenantfair_periodic_ticks_total", result="failed")
         # PostgreSQL quotes a row that it refuses, with its arguments.
         cause = None if isinstance(error, (InvalidEntry, IntegrityError, DataError)) else bounded(error)
@@ -180,8 +179,4 @@ def stored_error(error: BaseException) -> str:
 
 def with_aware_times(row: dict[str, Any]) -> dict[str, Any]:
     """Return `row` with its times marked as UTC."""
-    return {column: _aware(value) for column, value in row.items()}
-
-
-def _aware(value: object) -> object:
-    return value.replace(tzinfo=UTC) if isinstance(value, datetime) else value
+    return row | {name: at.replace(tzinfo=UTC) for name, at in row.items() if isinstance(at, datetime)}

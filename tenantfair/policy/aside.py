@@ -43,7 +43,6 @@ class Lane(NamedTuple):
 
     @classmethod
     def of(cls, lease: Any) -> Lane:
-        """Return the lane that a lease came from."""
         return cls(lease.tenant_id or "", lease.queue_name, lease.priority)
 
 

@@ -98,7 +98,6 @@ PRISTINE: Final = DefaultPolicy(
 
 
 def describe(row: Policy) -> DefaultPolicy:
-    """Return the values of a stored policy row."""
     return DefaultPolicy(
         cap=row.max_active,
         version=row.policy_version,
@@ -365,6 +364,5 @@ def _is_initialized(alias: str) -> bool:
 
 
 def validate_version(version: int | None) -> None:
-    """Raise `InvalidVersion` unless `version` is None or an integer in 0..2**63-1."""
     if version is not None and not is_integer(version, 0, MAX_VERSION):
         raise InvalidVersion(f"an expected version is an integer in 0..2**63-1, not {shown(version)}")

@@ -213,7 +213,6 @@ class TenantOptions:
 
 
 def options_of(partition: Partition) -> TenantOptions:
-    """Return the options that a stored partition has."""
     values = {option.name: getattr(partition, option.column) for option in OPTIONS}
     if partition.group_key == partition.scope_key:  # A parent stores its own key.
         values["parent"] = None
@@ -228,7 +227,6 @@ def options_of(partition: Partition) -> TenantOptions:
 
 
 def validate_cap(cap: int) -> None:
-    """Raise `InvalidCap` unless `cap` is an integer in 1..2147483647."""
     if not is_integer(cap, 1, CAP.maximum):
         raise InvalidCap(f"a cap is an integer in 1..{CAP.maximum}, not {shown(cap)}")
 

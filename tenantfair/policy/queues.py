@@ -147,6 +147,5 @@ def _without_empty(by_queue: dict[str, Any]) -> dict[str, Any]:
 
 
 def _validate_queue(name: str) -> None:
-    """Raise `InvalidOption` unless `name` can name a queue."""
     if not is_queue_name(name):
         raise InvalidOption("queue", f"a queue's name is text that is not empty, not {shown(name)}")

@@ -57,7 +57,6 @@ def types() -> dict[str, str]:
 
 
 def functions_of(file: str) -> dict[str, Function]:
-    """Return the functions that one file defines, by name."""
     return {match["name"]: Function(file, match[0], match["body"]) for match in FUNCTION.finditer(load(file))}
 
 

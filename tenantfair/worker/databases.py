@@ -186,8 +186,6 @@ class Databases:
             self.pool.on_change = lambda: None  # the board now belongs to its successor
         board.write(ReserveState(is_idle and not is_stopped, self.pool.last_stored))
 
-    # Booting
-
     def boot(self) -> None:
         """Prepare each database in a thread, so that neither signals nor other databases wait for it."""
         for state in self.states.values():
@@ -247,8 +245,6 @@ class Databases:
             self.log.error("database_unwritable", "The database cannot take writes: %s", reason)
         else:
             self.log.warning("database_away", "The database cannot be reached: %s", reason)
-
-    # Stopping
 
     @property
     def is_busy(self) -> bool:

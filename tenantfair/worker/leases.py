@@ -16,7 +16,7 @@ from uuid import UUID
 
 from tenantfair.claim.records import Lease
 from tenantfair.exceptions import TaskTimeout
-from tenantfair.execution import LeaseMonitor
+from tenantfair.execution.context import LeaseMonitor
 from tenantfair.runs.attempts.isolating import Harm
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.connections.availability import Availability

@@ -58,8 +58,6 @@ class PollSchedule:
         self._is_notified = self._was_notified_of_work = False
         self._is_woken = self._was_woken_for_work = False
 
-    # Between polls
-
     def note_notification(self, notified_at: float, standing: Standing) -> None:
         """Answer a notification after a hesitation. Further ones do not put that poll off."""
         hesitation = self._hesitation(standing, STEP_SECONDS) if standing.rivals else self._after_loss
@@ -77,8 +75,6 @@ class PollSchedule:
             self.again_at = notified_at + SPACING_SECONDS
         if now >= self.again_at:
             self.again_at = math.inf
-
-    # During a poll
 
     @property
     def checks_first(self) -> bool:

@@ -234,8 +234,6 @@ class ThreadShare:
         tenants = {*self._tenants.values(), *self._recent_tenants}
         return (self.running + self.pool._reserved.get(self, 0)) / max(len(tenants), 1)
 
-    # Claims
-
     def reserve(self, most: int) -> int:
         """Reserve up to `most` threads and return how many. If others have them all, join the line."""
         pool, self.wants_loan = self.pool, False
@@ -307,8 +305,6 @@ class ThreadShare:
                     self.pool._reserved.pop(self, None)
                 if self.wants_loan and self.pool.shares_slots:
                     self.pool._enter(self)
-
-    # Outcomes
 
     def end_task(self, lease: Hashable, *, had_thread: bool) -> None:
         """Return the thread of `lease` to the pool, and count the lease as settling."""

@@ -212,8 +212,6 @@ class Worker:
             self._log.info("worker_stopped", "Worker %s stopped before it had started", self.config.worker_id)
         return EXIT_UNFIT if code == EXIT_UNDRAINED and fatal is not None else code
 
-    # Serving
-
     def _serve(self) -> None:
         """Return when the worker is asked to stop, it claims no more or a thread has died."""
         while not (
@@ -283,8 +281,6 @@ class Worker:
             self._databases.stop_claiming()
             message = "Worker %s uses %d MiB, more than its limit, and claims no more"
             self._log.info("worker_too_large", message, self.config.worker_id, size >> 20)
-
-    # Draining
 
     def _drain(self) -> int:
         """Stop claiming and wait for the running tasks: after a request to stop, for the drain timeout."""

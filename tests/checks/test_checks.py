@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from datetime import timedelta
 from typing import Any
@@ -13,8 +14,10 @@ from django.db import connection, connections, router
 from django.db.backends.postgresql import psycopg_any
 
 from tenantfair import checks, policy, schema
+from tenantfair.checks.hints import HINTS
 from tests.support.db.domains import another_vendor, migrate, scratch_alias
 from tests.support.db.templates import cloned_domain
+from tests.support.docs_pages import DOCS
 
 database = pytest.mark.django_db(transaction=True)
 
@@ -32,8 +35,7 @@ def found(databases: list[str] | None = None) -> dict[str | None, str]:
     ]
     messages = [message for check in asked for message in check(None, databases=databases)]
     for message in messages:
-        assert message.id in checks.CHECKS
-        assert message.hint == checks.CHECKS[message.id].hint
+        assert message.hint == HINTS[message.id]
         assert message.is_serious() == message.id.startswith("tenantfair.E")
     return {message.id: message.msg for message in messages}
 
@@ -77,11 +79,12 @@ def test_a_fresh_install_passes(routed_alias: str) -> None:
     assert found([routed_alias]) == {}
 
 
-def test_ids_are_keys_and_each_says_what_and_how() -> None:
-    for check_id, check in checks.CHECKS.items():
-        assert check.id == check_id
-        assert check.meaning.endswith(".")
-        assert check.hint.endswith(".")
+def test_each_check_has_its_meaning_in_the_manual_and_a_hint() -> None:
+    page = (DOCS / "reference/settings.md").read_text(encoding="utf-8")
+    meanings = dict(re.findall(r"(?m)^\| `(tenantfair\.[EW]0\d\d)` \| (.+) \|$", page))
+
+    assert list(meanings) == list(HINTS)
+    assert [text for text in (*meanings.values(), *HINTS.values()) if not text.endswith(".")] == []
 
 
 def test_registering_twice_runs_each_check_once() -> None:

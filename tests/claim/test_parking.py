@@ -4,6 +4,7 @@ import pytest
 
 from tenantfair import claim, metrics
 from tests.support.claims import LEASE, at
+from tests.support.metrics import reset_metrics
 
 
 def park(domain):
@@ -169,7 +170,7 @@ def test_the_sweep_wakes_a_tenant_after_a_write_past_the_triggers_and_counts_it(
     domain.override("c", 2)
     domain.db.execute("RESET session_replication_role")
     assert not claim.due_work_exists()
-    metrics.store.reset()
+    reset_metrics()
 
     assert claim.sweep(limit=2) == (domain.position("b"), 0)
     assert claim.sweep(domain.position("b"), limit=2) == (0, 1)

@@ -13,8 +13,8 @@ from tenantfair.admin.base import links
 from tenantfair.backend import Options
 from tenantfair.compat import InvalidTaskBackend
 from tenantfair.core import payloads, values
+from tenantfair.core.task_paths import UnknownTask
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant
-from tenantfair.execution import UnknownTask
 from tenantfair.execution.resolve import resolve
 from tenantfair.tenants import validate_tenant
 

@@ -1,10 +1,12 @@
 """The table of reasons is complete, so a new reason cannot reach a page without its words."""
 
-from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES, REASONS, WORDING
+from typing import get_args
+
+from tenantfair.core.reasons import CAUSES, LIMIT_CAUSES, WORDING, Reason
 
 
 def test_every_reason_has_a_row() -> None:
-    assert tuple(WORDING) == (*REASONS, "behind_key")
+    assert tuple(WORDING) == (*get_args(Reason), "behind_key")
 
 
 def test_every_cause_has_a_label() -> None:

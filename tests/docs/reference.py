@@ -1,4 +1,4 @@
-"""Writes the manual's signatures, and its tables of checks, findings and metrics: `make reference`.
+"""Writes the manual's signatures, and its tables of findings and metrics: `make reference`.
 
 A block lists its functions in the comment above it: `<!-- no-test: signatures in runs: get, wait -->`.
 A table follows the comment `<!-- make reference: NAME -->`, and its header is written by hand.
@@ -52,19 +52,18 @@ def _stub(source: str) -> str:
 
 def tables() -> dict[str, str]:
     """Return the rows of each table, as Markdown, by its name."""
-    from tenantfair import checks, doctor
+    from tenantfair import doctor
     from tenantfair.contrib.celery.support import ROWS
     from tenantfair.metrics.families import FAMILIES, HISTOGRAMS, TASK_ATTEMPTS, TASK_DURATION, TASK_WAIT
     from tenantfair.monitoring.prometheus import GAUGES, WANTED
+    from tests.contrib.celery.unreported import MEANINGLESS
 
     return {
-        "checks": _rows((each.id, each.meaning) for each in checks.CHECKS.values()),
         "celery": "".join(
             f"| {_listed((row.settings + ' ' + row.options).split())} | {_code(row.hint) or 'nothing'} |\n"
-            for row in ROWS
-            if row.kind != "honoured"
+            for row in (*ROWS, MEANINGLESS)
         ),
-        "findings": _rows((each.id, each.severity.value, each.meaning) for each in doctor.KINDS.values()),
+        "findings": _rows((name, each.severity.value, each.meaning) for name, each in doctor.KINDS.items()),
         "gauges": _rows((each.name, _listed(each.labels), each.help) for each in (*GAUGES, WANTED)),
         "counters": _rows(
             (

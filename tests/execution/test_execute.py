@@ -20,13 +20,15 @@ from django.db import transaction
 from tenantfair import claim, metrics, policy, runs
 from tenantfair.claim.records import Lease
 from tenantfair.compat import AnyTaskResult, TaskContext, signals
+from tenantfair.core.task_paths import UnknownTask
 from tenantfair.exceptions import InvalidPayload, StaleClaim
-from tenantfair.execution import LeaseMonitor, RunContext, UnknownTask, execute
-from tenantfair.execution.context import Attempt
+from tenantfair.execution import RunContext, execute
+from tenantfair.execution.context import Attempt, LeaseMonitor
 from tenantfair.execution.resolve import resolve
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Released, Retry, Snoozed, Waiting, Yielded
 from tests.support import tasks
 from tests.support.factories import policy_in_force
+from tests.support.metrics import reset_metrics
 from tests.support.worker_parts import logging_that_raises
 
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
@@ -718,13 +720,13 @@ class TestCheckpoints:
     def test_a_refused_checkpoint_is_counted(self, claimed: Any) -> None:
         lease = claimed(tasks.with_context_swallowing, ["checkpoint", {"state": 1}])
         runs.interrupt(lease.run_id)
-        metrics.store.reset()
+        reset_metrics()
 
         execute(lease)
 
         key = ("tenantfair_fences_lost_total", (("operation", "checkpoint"),))
         assert metrics.snapshot()[key] == 1
-        metrics.store.reset()
+        reset_metrics()
 
     def test_a_coroutine_saves_state_too(self, claimed: Any) -> None:
         lease = claimed(tasks.with_context_async, "saved")

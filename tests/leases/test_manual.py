@@ -10,7 +10,8 @@ from tenantfair import doctor, leases, policy, runs
 from tenantfair.claim import claim_due, next_claim_in, sweep
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.execution import LeaseMonitor, execute
+from tenantfair.execution import execute
+from tenantfair.execution.context import LeaseMonitor
 from tenantfair.models import AuditEntry, Policy, Run
 from tests.certify import scene
 from tests.support.claims import LEASE, at

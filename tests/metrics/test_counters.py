@@ -13,15 +13,16 @@ from tenantfair import metrics
 from tenantfair.metrics import store
 from tenantfair.metrics.families import DURATION, HISTOGRAMS
 from tenantfair.signals import claim_observed
+from tests.support.metrics import reset_metrics
 
 
 @pytest.fixture(autouse=True)
 def counting() -> Iterator[None]:
     """Counters start at nothing and are fed by the signal."""
     metrics.connect()
-    metrics.store.reset()
+    reset_metrics()
     yield
-    metrics.store.reset()
+    reset_metrics()
 
 
 def observe(**values: Any) -> None:

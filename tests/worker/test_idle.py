@@ -17,6 +17,7 @@ from tests.periodic.support import configure, daily, row
 from tests.support.db.rows import connect
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import LONG_AGO, policy_in_force, run_in
+from tests.support.metrics import reset_metrics
 from tests.support.worker_parts import GATES, running, until, worker_context
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -77,7 +78,7 @@ def until_completed(run_id):
 
 
 def until_connected(worker):
-    metrics.store.reset()
+    reset_metrics()
     until(lambda: sessions() == 3 and WorkerStatus.objects.exists(), "the worker has connected")
     until(lambda: IDLE_POLLS in metrics.snapshot(), "the dispatcher has polled")
     return worker._runtimes[0]

@@ -15,6 +15,7 @@ from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.waiting import Wakeup
+from tests.support.metrics import reset_metrics
 from tests.support.tasks import echo
 from tests.support.worker_parts import NEVER, DispatcherRig, run_until_idle, running, until
 
@@ -24,9 +25,9 @@ pytestmark = pytest.mark.django_db(transaction=True)
 @pytest.fixture(autouse=True)
 def policy_and_clean_metrics():
     policy.synchronize()
-    metrics.store.reset()
+    reset_metrics()
     yield
-    metrics.store.reset()
+    reset_metrics()
 
 
 def enqueue(count=1, **options):

@@ -29,6 +29,7 @@ from tenantfair.worker.services.listener import Listener
 from tests.support.db.rows import Session, sessions
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread, until_someone_waits_for
 from tests.support.factories import claimed_lease, policy_in_force, run_in, snapshot
+from tests.support.metrics import reset_metrics
 from tests.support.worker_parts import (
     GATES,
     NEVER,
@@ -45,9 +46,9 @@ pytestmark = pytest.mark.django_db(transaction=True)
 @pytest.fixture(autouse=True)
 def counting() -> Iterator[None]:
     policy_in_force()
-    metrics.store.reset()
+    reset_metrics()
     yield
-    metrics.store.reset()
+    reset_metrics()
 
 
 @pytest.fixture

@@ -168,7 +168,6 @@ class DatabaseAdminMixin(ModelAdmin[M]):
         return bool(self.search_fields and request.GET.get(SEARCH_VAR, "").strip())
 
     def finds(self, request: HttpRequest) -> bool:
-        """Return whether the request's search has a result on the current database."""
         with index_scans_only(current_alias()):
             term = request.GET[SEARCH_VAR]
             queryset = self.get_queryset(request).order_by(*self.get_ordering(request))
@@ -232,8 +231,6 @@ class DatabaseAdminMixin(ModelAdmin[M]):
         logged = copy(obj)
         logged.pk = qualified_id(obj.pk)
         return logged
-
-    # Serving a request
 
     def _on_its_database(self, pattern: URLPattern) -> URLPattern:
         """Return `pattern` with a view that runs on the database that each request is about."""

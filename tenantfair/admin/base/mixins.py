@@ -52,7 +52,7 @@ from tenantfair.admin.base.links import Links
 from tenantfair.admin.base.pauses import pause_notes, pause_of
 from tenantfair.admin.base.tenancy import TenancyMixin, has_tenants, page_context
 from tenantfair.admin.base.theme import STYLE_SHEETS
-from tenantfair.checks.catalog import CHECKS
+from tenantfair.checks.hints import HINTS
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, InvalidTenant, RunBusy, RunNotFound, StaleVersion
 from tenantfair.models import AuditEntry, Batch, Partition, PeriodicTask, Policy, Run
@@ -126,8 +126,8 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         errors = super().check(**kwargs)
         if self.list_editable and self.model is not PeriodicTask:
-            refusal = CHECKS["tenantfair.E015"]
-            errors.append(checks.Error(refusal.meaning, refusal.hint, type(self), refusal.id))
+            text = "An admin class has `list_editable`, which only the list of periodic tasks supports."
+            errors.append(checks.Error(text, HINTS["tenantfair.E015"], type(self), "tenantfair.E015"))
         return errors
 
     def _on_its_database(self, pattern: URLPattern) -> URLPattern:

@@ -183,9 +183,6 @@ def _rounded(value: float) -> str:
     return number(int(rounded)) if rounded.is_integer() else number_format(rounded, 1)
 
 
-# Layout
-
-
 def _count_step(least: float) -> float:
     """Return the smallest round whole number that is at least `least`."""
     steps = (digit * 10**power for power in count() for digit in (1, 2, 3, 5))

@@ -68,9 +68,6 @@ def policy_alerts(links: Links) -> list[Alert]:
     return [Alert("legacy", "warning", text, "", remedy, url)] if default.mode == "legacy" else []
 
 
-# Totals
-
-
 def _domain_tiles(figures: Figures, links: Links, *, may_drain: bool) -> list[Tile]:
     totals = figures.totals
     poisoned = link(_("%s poisoned") % number(totals.poisoned), links.runs(state="poisoned"))
@@ -150,9 +147,6 @@ def _retrying(figures: Figures, links: Links) -> Tile:
 
 def _failed(count: Count, links: Links, details: list[str]) -> Tile:
     return Tile(_("failed"), number(count), links.runs(state="failed"), details, is_bad=bool(count))
-
-
-# Databases
 
 
 def all_databases(current: Parts, read_summary: Callable[[], Parts], url: str) -> Parts:

@@ -105,7 +105,6 @@ class RunAction:
 
     @property
     def states(self) -> frozenset[str]:
-        """The states that it changes."""
         return frozenset(self.transition.states)
 
     @property

@@ -67,8 +67,6 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
     actions = ("cancel_runs", "retry_runs", "run_now")
     change_list_template = "tenantfair/admin/run_list.html"
 
-    # Rows
-
     def get_queryset(self, request: HttpRequest) -> QuerySet[Run]:
         runs = super().get_queryset(request).defer(*UNLISTED)
         return runs.annotate(derived=STATE_EXPRESSION, word=WORD_EXPRESSION)
@@ -101,8 +99,6 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
         links = Links(Access(self.admin_site, request))
         load_details(run, links, with_payload=self.has_payload_permission(request))
         return run
-
-    # Pages
 
     def get_urls(self) -> list[URLPattern]:
         bulk = [
@@ -152,8 +148,6 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
         }
         return super().render_change_form(request, context, *args, **kwargs)
 
-    # Actions
-
     def response_action(
         self, request: HttpRequest, queryset: QuerySet[Run], *where: Any, **location: Any
     ) -> HttpResponse | None:
@@ -173,8 +167,6 @@ class RunAdminMixin(RunDetailsMixin, RunActionsMixin[Run]):
     @admin.action(permissions=["retry"], description=gettext_lazy("Run the chosen runs now"))
     def run_now(self, request: HttpRequest, queryset: QuerySet[Run]) -> HttpResponse | None:
         return act_on_chosen(self, request, queryset, RUN_NOW)
-
-    # Columns
 
     @admin.display(description=gettext_lazy("run"))
     def short_id(self, obj: Run) -> SafeString:

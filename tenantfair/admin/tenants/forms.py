@@ -43,7 +43,6 @@ def override_text(cap: int | None) -> str:
 
 
 def change_text(before: int | None, partition: Partition) -> str:
-    """Return a change of an override for the log."""
     now = partition.max_active or "default"
     return f"Cap override: {before or 'default'} -> {now} (version {partition.partition_version})"
 

@@ -84,8 +84,6 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     sortable_by = tuple(MEASURES)
     readonly_fields = ("scope", "whole_id", "cap", "scheduling", "oldest_wait", "cause", *TECHNICAL)
 
-    # Permissions
-
     def has_override_permission(self, request: HttpRequest) -> bool:
         return request.user.has_perm("tenantfair.override_cap") and self._is_open(request)
 
@@ -98,8 +96,6 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
 
     def has_view_permission(self, request: HttpRequest, obj: Partition | None = None) -> bool:
         return super().has_view_permission(request, obj) or self.has_override_permission(request)
-
-    # Rows
 
     def key_of(self, object_id: str) -> str | None:
         return to_scope_key(object_id)
@@ -155,8 +151,6 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
         if not self.has_view_or_change_permission(request):
             raise PermissionDenied
         return render_dashboard(self, request)
-
-    # Forms
 
     def get_fieldsets(self, request: HttpRequest, obj: Partition | None = None) -> Any:
         if obj is None:
@@ -239,8 +233,6 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
     def _named(self, object_id: str) -> _NamedScope:
         # `get_object()` refuses an invalid id before the page shows this name.
         return _NamedScope(self.key_of(unquote(object_id)) or "")
-
-    # Actions
 
     def response_action(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse | None:
         """Pause the ticked tenants if Enter was pressed in a field of the pause, with no action chosen."""

@@ -28,11 +28,12 @@ from tenantfair.contrib.celery.messages import UNLOCK, Message, latest_message
 from tenantfair.contrib.celery.publishing import run_priority
 from tenantfair.contrib.celery.tasks import loaded_app
 from tenantfair.core import errors, payloads
+from tenantfair.core.task_paths import UnknownTask, require_allowed_module
 from tenantfair.exceptions import StaleClaim, TaskTimeout
-from tenantfair.execution import RunContext, UnknownTask
+from tenantfair.execution import RunContext
 from tenantfair.execution.context import AttemptEnded
 from tenantfair.execution.leftovers import processes
-from tenantfair.execution.resolve import MOST_MISFITS, require_allowed_module
+from tenantfair.execution.resolve import MOST_MISFITS
 from tenantfair.execution.sessions.transactions import OpenTransactions
 from tenantfair.runs.outcomes import Route
 

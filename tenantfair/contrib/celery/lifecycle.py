@@ -45,7 +45,6 @@ class Worker:
 
     @property
     def controller(self) -> Worker:
-        """The consumer's worker."""
         return self
 
     @property

@@ -13,8 +13,7 @@ from django.conf import settings
 from tenantfair.conf import get_settings
 from tenantfair.conf.values import SETTING
 from tenantfair.contrib.celery.queues import known_queue, known_route
-from tenantfair.execution import UnknownTask
-from tenantfair.execution.resolve import require_allowed_module
+from tenantfair.core.task_paths import UnknownTask, require_allowed_module
 from tenantfair.parsing.quantities import parse_rate
 
 

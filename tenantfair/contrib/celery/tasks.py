@@ -70,7 +70,6 @@ class CeleryTask(TenantTask):
 
     @property
     def module_path(self) -> str:
-        """The task path of its runs."""
         return PREFIX + self.celery_name
 
 

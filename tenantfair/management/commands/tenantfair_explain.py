@@ -13,8 +13,8 @@ from django.core.management.base import CommandError, CommandParser, no_translat
 from tenantfair import databases, runs
 from tenantfair.conf import get_settings
 from tenantfair.core.display import printable, scope_label
+from tenantfair.core.task_paths import UnknownTask, find_task
 from tenantfair.exceptions import InvalidRun, RunNotFound
-from tenantfair.execution.resolve import UnknownTask, find_task
 from tenantfair.management.base import (
     EXIT_USAGE,
     Answer,

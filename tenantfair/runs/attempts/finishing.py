@@ -333,9 +333,6 @@ def _is_about_a_run(error: DatabaseError | UnicodeError) -> bool:
     return isinstance(error, DataError) if state is None else not state.startswith(sqlstates.NOT_ABOUT_A_ROW)
 
 
-# From an outcome to its row.
-
-
 class Write(NamedTuple):
     """One outcome as the parameters of finish_runs.sql.
 

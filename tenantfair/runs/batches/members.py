@@ -62,7 +62,6 @@ class Members:
 
 
 def as_member(new: object) -> NewRun:
-    """Return `new`. Raises `InvalidRun` unless it is a `NewRun`."""
     if not isinstance(new, NewRun):
         raise InvalidRun(f"a run of a batch is a NewRun, not {type(new).__name__}")
     return new

@@ -75,10 +75,7 @@ def enqueue(
     transaction has written it, the call waits, and raises `UniqueKeyBusy` after `UNIQUE_KEY_TIMEOUT`.
     The enqueue of a debounced task never waits, and is followed by another run even if that one is running.
 
-    The run is cancelled unless it starts before `expires`: a datetime, or a duration after its due time.
-    A tenant's runs with one `serial_key` run one at a time, in the order of their enqueues.
-    `timeout` is the time limit of each attempt. A task with `send_at_once` is committed by itself.
-    `metadata` is a JSON object, which is merged over the current metadata.
+    A task with `send_at_once` is committed by itself. `NewRun` describes the other arguments.
     """
     new = NewRun(
         task=task,

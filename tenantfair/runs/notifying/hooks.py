@@ -70,7 +70,6 @@ def may_call(facts: Facts = dict) -> bool:
 
 
 def log_skipped(facts: Mapping[str, Any]) -> None:
-    """Log that receivers and hooks are not called, because they would work in another schema."""
     message = "The schema of %s cannot be entered, so its receivers and hooks are not called"
     subject = f"run {facts['run_id']}" if "run_id" in facts else "a run"
     log_safely(logger, logging.WARNING, message, subject, extra={"event": "receivers_skipped", **facts})

@@ -86,7 +86,6 @@ def get(run_id: UUID | str, *, tenant_id: Owner = UNSET, using: str | None = Non
 
 
 def views(queryset: QuerySet[Run]) -> list[RunView]:
-    """Return the rows of `queryset` as `RunView`s."""
     return list(map(_view, _columns(queryset)))
 
 

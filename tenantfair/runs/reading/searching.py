@@ -41,9 +41,6 @@ def _stored_size(column: str) -> Func:
 HAS_LARGE_ARGUMENTS: Final = Q(GreaterThan(_stored_size("args") + _stored_size("kwargs"), _LARGEST_ARGUMENTS))
 
 
-# Ids
-
-
 def short_id_in(text: str) -> str | None:
     """Return the digits if `text` is the end of an id as the admin shows it, else None."""
     found = _SHORT_ID.fullmatch(text)
@@ -68,9 +65,6 @@ def ids_ending_in(digits: str, database: Database) -> list[UUID]:
         return [pk for pk in batches.values_list("pk", flat=True)[:LATEST] if pk.hex.endswith(digits)]
 
 
-# Names
-
-
 def short_name(path: str) -> str:
     """Return the last part of the path of a task or a class."""
     return frameworks.task_name(path).rpartition(".")[2]
@@ -85,9 +79,6 @@ def is_task(name: str) -> Q:
     """Return the condition that a run's task has this path, name or short name."""
     whole = Q(task_path__in=task_paths(name))
     return whole | Q(task_path__endswith=f".{name}") if is_short(name) else whole
-
-
-# Words
 
 
 def has_words(text: str, *, in_payload: bool) -> Q:

@@ -129,8 +129,6 @@ class Host:
         loop.close()
         self._closed.set()
 
-    # Blocking
-
     def _watch(self) -> None:
         """Count checks and not time: while the process is frozen or paused, no task is at fault."""
         settings, stalls = self._config.settings, self._loop.stalls

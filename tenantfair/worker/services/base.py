@@ -114,8 +114,6 @@ class Service(ABC):
         self._failures += 1
         return is_logged(self._failures)
 
-    # For subclasses
-
     @abstractmethod
     def _step(self) -> None:
         """Do the work that is due."""

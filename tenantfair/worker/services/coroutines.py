@@ -10,9 +10,8 @@ from asgiref.sync import iscoroutinefunction
 
 from tenantfair.claim.records import Lease
 from tenantfair.connections.own_connections import close_own_connections
-from tenantfair.execution import UnknownTask
+from tenantfair.core.task_paths import UnknownTask, find_task
 from tenantfair.execution.interrupting import in_thread
-from tenantfair.execution.resolve import find_task
 from tenantfair.execution.sessions import pools
 from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.runs.notifying.log_facts import run_facts

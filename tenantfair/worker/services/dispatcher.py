@@ -155,8 +155,6 @@ class Dispatcher(Service):
     def _on_stop(self) -> None:
         self._completer.requeue(self._ahead.take_all())
 
-    # Claiming
-
     def _poll(self) -> bool:
         """Claim for the free threads, and return whether the database was asked anything."""
         context, schedule = self.context, self._schedule
@@ -310,8 +308,6 @@ class Dispatcher(Service):
         with self.context.connections.deadline(DISPATCHER):
             aside.finish(islice(aside.set_aside_behind(self.context.database, state.paused_lanes), 1))
 
-    # Starting
-
     def _start(self, batch: ClaimBatch, asked_at: float) -> None:
         """Launch what was granted. Raise `_Pause` if a lease that had a thread could not be started."""
         context = self.context
@@ -383,8 +379,6 @@ class Dispatcher(Service):
             return False
         self.has_started_tasks = True
         return True
-
-    # Failures
 
     def _back_off(self) -> None:
         self._failures += 1

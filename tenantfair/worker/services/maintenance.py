@@ -185,8 +185,6 @@ class Maintenance(Service):
         job.failures = 0
         return math.inf if pause is None else pause
 
-    # In a worker that ends when idle
-
     def _step_until_idle(self) -> None:
         for each in passes.PASSES:
             self._attempt(Job(each.title, partial(each.finish, self.context.database)))
@@ -227,8 +225,6 @@ class Maintenance(Service):
         self._attempt(self._prune_job)
         while self._retention.is_pruning and self._wakeup.wait(_BATCH_PAUSE):
             self._attempt(Job("Pruning", self._retention.collect))
-
-    # Jobs
 
     def _upkeep_job(self, work: passes.Pass) -> Job:
         begin = partial(work.batches, self.context.database, None)

@@ -22,13 +22,14 @@ from typing import Any, Final
 from tenantfair import __version__, frameworks
 from tenantfair.conf import get_settings
 from tenantfair.core.task_options import options_of
+from tenantfair.core.task_paths import UnknownTask, find_task
 from tenantfair.db import sqlstates
-from tenantfair.execution import LeaseMonitor, UnknownTask, execute, leftovers
+from tenantfair.execution import execute, leftovers
+from tenantfair.execution.context import LeaseMonitor
 from tenantfair.execution.control import CallControl
 from tenantfair.execution.interrupting import interrupt, interrupt_softly
 from tenantfair.execution.isolation import SharedCaches, has_running_loop
 from tenantfair.execution.leftovers import processes
-from tenantfair.execution.resolve import find_task
 from tenantfair.execution.sessions import pools
 from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.execution.sessions.task import TaskSessions, running
@@ -176,8 +177,6 @@ class Child:
             return False
         self._send(messages.Outage(states))
         return self._answers.get()
-
-    # The second thread
 
     def _listen(self) -> None:
         try:

@@ -10,9 +10,8 @@ from typing import Final
 from tenantfair import frameworks, metrics
 from tenantfair.claim.records import Lease
 from tenantfair.core.task_options import options_of
+from tenantfair.core.task_paths import UnknownTask, find_task
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.execution import UnknownTask
-from tenantfair.execution.resolve import find_task
 from tenantfair.runs import Abandoned, Crashed, Outcome, Released
 from tenantfair.runs.attempts import isolating
 from tenantfair.runs.notifying import hooks

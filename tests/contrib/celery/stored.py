@@ -6,7 +6,8 @@ from celery.exceptions import Ignore
 from django.db import transaction
 
 from tenantfair import claim, policy
-from tenantfair.execution import LeaseMonitor, execute
+from tenantfair.execution import execute
+from tenantfair.execution.context import LeaseMonitor
 from tenantfair.tenants import current_tenant, tenant
 from tests.support.worker_parts import Gates
 

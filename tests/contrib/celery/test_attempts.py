@@ -9,7 +9,8 @@ from celery import chain, signals
 
 from tenantfair import claim, policy, runs
 from tenantfair.exceptions import TaskTimeout
-from tenantfair.execution import LeaseMonitor, execute
+from tenantfair.execution import execute
+from tenantfair.execution.context import LeaseMonitor
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.models import Run
 from tenantfair.testing import drain

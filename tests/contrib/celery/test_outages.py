@@ -11,7 +11,8 @@ from django.db import OperationalError, connection
 
 from tenantfair import runs
 from tenantfair.contrib.celery import transport
-from tenantfair.execution import LeaseMonitor, execute
+from tenantfair.execution import execute
+from tenantfair.execution.context import LeaseMonitor
 from tenantfair.models import Run
 from tenantfair.tenants import tenant
 from tenantfair.testing import drain

@@ -10,8 +10,9 @@ from celery.app import autoretry, task
 from celery.app.defaults import DEFAULTS
 
 from tenantfair.contrib.celery.support import ROWS, without_effect
+from tests.contrib.celery.unreported import HONOURED, MEANINGLESS
 
-CHECKED = [row for row in ROWS if row.kind == "reported" and row.is_used]
+CHECKED = [row for row in ROWS if row.is_used]
 
 
 def options():
@@ -28,7 +29,7 @@ def options():
 
 @pytest.mark.parametrize(("field", "names"), [("settings", DEFAULTS), ("options", options())])
 def test_each_name_of_celerys_has_exactly_one_row(field, names):
-    patterns = [pattern for row in ROWS for pattern in getattr(row, field).split()]
+    patterns = [pattern for row in (*ROWS, *HONOURED, MEANINGLESS) for pattern in getattr(row, field).split()]
 
     assert [name for name in names if sum(fnmatchcase(name, each) for each in patterns) != 1] == []
 

@@ -18,6 +18,7 @@ from tenantfair.models import AuditEntry, Batch, Partition, Run
 from tenantfair.runs import NewRun
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import FINISHED, STATES, policy_in_force, run_in
+from tests.support.metrics import reset_metrics
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db
@@ -362,7 +363,7 @@ def test_a_task_that_enqueues_counts_itself_and_fails_as_by_any_error(settings, 
 
 def test_a_refusal_is_counted_and_its_message_names_no_tenant(settings):
     default_quota(settings, 1)
-    metrics.store.reset()
+    reset_metrics()
     with pytest.raises(BacklogFull) as refused:
         runs.enqueue_many(many(2))
     assert "tenantfair_backlog_refusals_total 1" in metrics.render()

@@ -7,10 +7,11 @@ import os
 from collections import Counter
 from dataclasses import replace
 from datetime import timedelta
+from typing import get_args
 
 import pytest
 
-from tenantfair.core.reasons import REASONS
+from tenantfair.core.reasons import Reason
 from tenantfair.runs.explanation import diagnosis
 from tests.support.randomized.explain_check import check_explanations
 from tests.support.randomized.model_check import open_model_domain
@@ -29,7 +30,7 @@ def model_domain(transactional_db):
 
 def test_explanations_agree_with_the_next_claims(model_domain):
     met = sum((check_explanations(model_domain, seed) for seed in range(SEED, SEED + 25)), Counter())
-    assert SEED or met.keys() >= {*REASONS, "bounded"}
+    assert SEED or met.keys() >= {*get_args(Reason), "bounded"}
 
 
 @pytest.mark.parametrize(

@@ -17,6 +17,7 @@ from tenantfair.testing import drain
 from tests.contrib.celery.conftest import celery_project  # noqa: F401 - a fixture
 from tests.contrib.celery.project import note
 from tests.support.factories import LONG_AGO, claim
+from tests.support.metrics import reset_metrics
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -48,7 +49,7 @@ class Backend(TenantFairBackend):
 def _backend(settings):
     settings.TASKS = {"default": {"BACKEND": f"{__name__}.Backend", "QUEUES": []}}
     policy.synchronize()
-    metrics.store.reset()
+    reset_metrics()
     SEEN.clear()
 
 

@@ -20,6 +20,7 @@ from tenantfair.worker.services.dispatcher import _turns
 from tests.support.db.rows import Session, sessions
 from tests.support.db.threads import until_someone_waits_for
 from tests.support.factories import policy_in_force, run_in
+from tests.support.metrics import reset_metrics
 from tests.support.worker_parts import (
     NEVER,
     DispatcherRig,
@@ -34,9 +35,9 @@ pytestmark = pytest.mark.django_db(transaction=True)
 def counting(unshared_threads) -> Iterator[None]:
     policy_in_force()
     metrics.connect()
-    metrics.store.reset()
+    reset_metrics()
     yield
-    metrics.store.reset()
+    reset_metrics()
 
 
 def events(name: str) -> float:
@@ -553,7 +554,7 @@ def test_stop_ends_the_wait_for_threads(monkeypatch: pytest.MonkeyPatch) -> None
 def test_the_dispatchers_of_one_process_ask_and_claim_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     asking = Asking(monkeypatch)
     run_in("queued")
-    metrics.store.reset()
+    reset_metrics()
 
     with ExitStack() as somebody_elses_turn:
         somebody_elses_turn.enter_context(_turns["default"])

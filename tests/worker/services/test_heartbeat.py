@@ -18,6 +18,7 @@ from tenantfair.worker.services.heartbeat import Heartbeat
 from tests.support.db.rows import sessions
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread
 from tests.support.factories import LONG_AGO, claimed_lease, lease_of, policy_in_force, run_in
+from tests.support.metrics import reset_metrics
 from tests.support.worker_parts import hold, logging_that_raises, until, worker_context
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -28,9 +29,9 @@ FAR = datetime(2999, 1, 1, tzinfo=UTC)
 @pytest.fixture(autouse=True)
 def counting() -> Iterator[None]:
     policy_in_force()
-    metrics.store.reset()
+    reset_metrics()
     yield
-    metrics.store.reset()
+    reset_metrics()
 
 
 def beat_now(heartbeat: Heartbeat) -> None:

@@ -22,6 +22,7 @@ from tenantfair.worker.databases import check_maintenance_rights
 from tenantfair.worker.services import maintenance
 from tests.periodic.support import HERE, at, configure, daily, report, row
 from tests.support.db.rows import connect
+from tests.support.metrics import reset_metrics
 from tests.support.worker_parts import GATES, DispatcherRig, run_until_idle, running, until
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -287,7 +288,7 @@ def lose_wakeups():
 @pytest.mark.parametrize("until_idle", [False, True])
 def test_a_lost_wakeup_is_swept_logged_and_counted(until_idle, caplog):
     policy.synchronize()
-    metrics.store.reset()
+    reset_metrics()
     runs.enqueue(report, tenant_id="secret")
     lose_wakeups()
     assert not claim.due_work_exists()
@@ -312,7 +313,7 @@ def test_sweeps_are_five_seconds_apart_and_go_around_the_ring(monkeypatch):
 
     def sweep_after(seconds):
         lose_wakeups()
-        metrics.store.reset()
+        reset_metrics()
         clock.now += seconds
         service._sweep()
         return metrics.snapshot().get(("tenantfair_lost_wakeups_total", ()), 0)

@@ -15,6 +15,7 @@ from tenantfair.worker.system.metrics_server import MetricsServer
 from tenantfair.worker.system.project_metrics import open_server
 from tests.execution.test_execute import lease_on
 from tests.support.factories import policy_in_force, run_in
+from tests.support.metrics import reset_metrics
 from tests.support.monitoring.scrapes import samples, scrape
 from tests.support.worker_parts import run_until_idle
 
@@ -23,9 +24,9 @@ HOUR = timedelta(hours=1)
 
 @pytest.fixture(autouse=True)
 def counting():
-    metrics.store.reset()
+    reset_metrics()
     yield
-    metrics.store.reset()
+    reset_metrics()
 
 
 def test_the_counters_are_served_until_the_server_stops():

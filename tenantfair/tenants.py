@@ -53,7 +53,6 @@ TENANTLESS_SCOPE: Final = ""
 
 # Python's `str.isspace` and PostgreSQL's `\s` disagree with each other and between versions, so the white
 # space that may not stand at either end is written out.
-
 _CONTROL_CHARACTERS: Final = frozenset(chr(c) for c in (*range(0x20), *range(0x7F, 0xA0)))
 _SPACE_CHARACTERS: Final = "".join(
     map(chr, (0x20, 0xA0, 0x1680, *range(0x2000, 0x200B), 0x2028, 0x2029, 0x202F, 0x205F, 0x3000))

@@ -504,7 +504,7 @@ def test_a_models_pages_work_alone_on_a_site(acme, settings, model):
 
 
 def test_a_subclass_can_list_the_fields_of_a_page_as_columns(acme, settings):
-    run = ("short_id", "standing", "scope", "task", "failed_attempts")
+    run = ("short_id", "standing", "scope", "task", "failed_attempts", "enqueued_at", "finished_at")
     tenant = ("scope", "cap", "queued", "admitted_ready", "admitted_claimed", "debt", "unfinished")
     tenant += ("oldest_wait", "ring_position", "grants")
     options = {

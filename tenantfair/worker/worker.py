@@ -57,7 +57,7 @@ def _takes_arguments_of(
 class Worker:
     """One worker process's work, from start to drained.
 
-    docs/reference/python.md describes the options. Raises `UnknownDatabase` for an alias outside
+    The Python reference describes the options. Raises `UnknownDatabase` for an alias outside
     `TENANTFAIR["DATABASES"]`, and `ValueError` for bad `queues` or `reserve`.
 
     A task that cannot be stopped is left to its thread, unless the worker `owns_process`: then `run()`

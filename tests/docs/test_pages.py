@@ -188,12 +188,11 @@ def test_the_reasons_of_a_certificate_are_shown() -> None:
 
 def test_every_exception_is_shown_with_what_else_it_is() -> None:
     shown = {name: code(row[1]) for row in table(PYTHON, "Exceptions") for name in code(row[0])}
+    roots = (exceptions.TenantFairError, exceptions._RunError)
     expected = {
-        name: [kind.__name__ for kind in found.__bases__ if kind is not exceptions.TenantFairError]
+        name: [kind.__name__ for kind in found.__bases__ if kind not in roots]
         for name, found in vars(exceptions).items()
-        if isinstance(found, type)
-        and issubclass(found, exceptions.TenantFairError)
-        and found is not exceptions.TenantFairError
+        if isinstance(found, type) and issubclass(found, exceptions.TenantFairError) and found not in roots
     }
     assert shown == expected
 

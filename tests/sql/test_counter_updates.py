@@ -41,6 +41,8 @@ def test_mass_finish_of_one_tenant_is_two_notes(conn: Session) -> None:
 
 
 def test_each_change_of_tenant_is_noted(conn: Session) -> None:
+    # Rows would otherwise fill the gaps that earlier tests have left, in another order.
+    conn.execute("VACUUM FULL tenantfair_run, tenantfair_pending")
     for tenant in ("a", "a", "a", None, None, "a", "b"):
         insert_run(conn, tenant)
     script(conn, "BEGIN", FINISH_ALL)

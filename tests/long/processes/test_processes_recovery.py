@@ -75,10 +75,12 @@ def test_a_read_only_server_and_a_restart_cost_no_attempt(tmp_path):
 
 
 def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monkeypatch):
-    pairs, deaf, fatal, pass_on = set(), set(), [], proxies._Pair._pass_on
+    pairs, shared, deaf, fatal, pass_on = set(), set(), set(), [], proxies._Pair._pass_on
 
     async def pass_on_unless_deaf(pair, chunk):
         pairs.add(pair)
+        if b"has_absorbed" in chunk:
+            shared.add(pair)
         if fatal and fatal[0] in chunk:
             fatal.clear()
             deaf.add(pair)
@@ -98,8 +100,10 @@ def test_every_connection_that_a_proxy_stops_forwarding_is_replaced(stage, monke
             " AND datname = current_database()"
         )
         until(lambda: len(stage.query(own)) == 4, "the worker has its four connections")
+        shared.clear()
+        until(lambda: shared, "maintenance has used the shared connection")
 
-        deaf |= pairs
+        deaf |= pairs - shared
         for name in ("listener", "heartbeat", "dispatcher"):
             worker.until_said(f"The connection of the {name} has not answered")
         # Whoever uses the shared connection next meets its silence, so it falls silent at chosen replies.

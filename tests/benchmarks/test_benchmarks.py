@@ -176,7 +176,8 @@ def test_each_side_runs_its_own_code():
         except harness.NotRun as reason:
             pytest.skip(str(reason))
 
-    assert paths == [harness.ROOT / "tenantfair", bench.folder / "release/tenantfair"]
+    released = bench.folder / f"release_{LAST_RELEASE.replace('.', '_')}"
+    assert paths == [harness.ROOT / "tenantfair", released / "tenantfair"]
 
 
 def test_an_idle_worker_is_counted():

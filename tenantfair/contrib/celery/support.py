@@ -1,4 +1,4 @@
-"""Lists those of Celery's settings and task options that a project may rely on in vain.
+"""Lists Celery's settings and task options that tenantfair does not honour.
 
 The system checks and the manual's reference both come from this table. A test lists all other names of the
 installed Celery, so that a new option cannot go unnoticed.

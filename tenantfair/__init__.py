@@ -16,7 +16,7 @@ package before its app registry is ready.
 
 from importlib import import_module
 
-__version__ = "0.12.0"
+__version__ = "0.13.0"
 
 # Imported on first use, for the same reason. Type checkers read them from __init__.pyi.
 _LAZY = {

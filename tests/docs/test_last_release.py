@@ -15,7 +15,7 @@ from tests.support.docs_pages import ROOT, blocks, section
 pytestmark = pytest.mark.slow
 
 # Each exception: the words of its upgrade step in the changelog, a snippet's text, and what that becomes.
-UPGRADE_STEPS = [("`tenantfair_inspect` shows the caps of the settings", "-  default", "2  default")]
+UPGRADE_STEPS = []
 
 
 @pytest.fixture(scope="module")

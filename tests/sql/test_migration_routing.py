@@ -13,7 +13,7 @@ from tenantfair import schema
 
 pytestmark = pytest.mark.django_db
 
-ALL = "0000_all_fits_0031"
+ALL = "0000_all_fits_0033"
 
 
 class RefusingRouter:

@@ -62,7 +62,11 @@ class Command(DomainCommand):
             self.stdout.write(f"cut-off: {before:%Y-%m-%d %H:%M:%S} UTC, {age_in_words} ago")
             self.stdout.flush()
         pruned = runs.prune(
-            older_than=older_than, batch_size=options["batch_size"], dry_run=options["dry_run"], using=alias
+            older_than=older_than,
+            batch_size=options["batch_size"],
+            dry_run=options["dry_run"],
+            tenant_id=runs.ALL_TENANTS,
+            using=alias,
         )
         verb = "would delete" if options["dry_run"] else "deleted"
         return Answer(

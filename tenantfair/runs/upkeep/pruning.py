@@ -28,8 +28,12 @@ from django.db.models.signals import post_delete
 from tenantfair import databases, frameworks
 from tenantfair.core import values
 from tenantfair.db import Database, deleting, plans
+from tenantfair.exceptions import InvalidTenant
 from tenantfair.models import Batch, Run
 from tenantfair.models.runs import FINISHED_IN_UTC, in_utc
+from tenantfair.runs.outcomes import UNSET, Unset
+from tenantfair.runs.reading.owners import scope_of
+from tenantfair.tenants import AllTenants
 
 # When a run finished, and its primary key; for a run of a batch, when that ended, its id and the run's key.
 _Position: TypeAlias = tuple[Any, ...]
@@ -58,9 +62,12 @@ def prune(
     older_than: timedelta | str,
     batch_size: int = 1_000,
     dry_run: bool = False,
+    tenant_id: AllTenants | Unset = UNSET,
     using: str | None = None,
 ) -> PruneResult:
     """Delete the runs that finished more than `older_than` ago by the database's clock.
+
+    It covers all tenants. While one is current, it raises `InvalidTenant` unless given `ALL_TENANTS`.
 
     The runs of a batch count as finished when it has ended, and stay while its `on_failure` run is
     unfinished. Results stay as long as a retry could read them. A batch is deleted with its last run.
@@ -72,6 +79,11 @@ def prune(
     A dry run executes the same statements and rolls them back, because only the database knows every
     foreign key. It sends no deletion signals.
     """
+    if scope_of(tenant_id) is not None:
+        raise InvalidTenant(
+            "prune() deletes the runs of all tenants and cannot keep to one; if you mean all of them, pass"
+            " tenant_id=runs.ALL_TENANTS"
+        )
     values.count(batch_size, what="batch_size", low=1, high=_LARGEST_BATCH)
 
     def prune_on(alias: str) -> PruneResult:

@@ -8,17 +8,19 @@ from typing import Any
 
 import pytest
 from django.apps import apps
+from django.core.management import call_command
 from django.db import IntegrityError, connection, models, transaction
 from django.db.models import ProtectedError
 from django.db.models.signals import post_delete, pre_delete
 from django.test.utils import CaptureQueriesContext
 
 from tenantfair import runs
-from tenantfair.exceptions import InvalidRun
+from tenantfair.exceptions import InvalidRun, InvalidTenant
 from tenantfair.models import Partition, Run, Schedule
 from tenantfair.runs import PruneResult
 from tenantfair.runs.states import database_now
 from tenantfair.runs.upkeep.pruning import Rounds
+from tenantfair.tenants import tenant
 from tests.support.db.rows import assert_exact, result, sessions
 from tests.support.db.threads import in_django_thread
 from tests.support.factories import FINISHED, LONG_AGO, STATES, claimed_lease, run_in
@@ -366,3 +368,26 @@ def test_all_of_a_tenant_goes_in_one_transaction_that_folds_between() -> None:
         ("globex", 1)
     ]
     assert runs.finish([runs.Completed(lease, None)]) == set()
+
+
+@pytest.mark.django_db
+def test_while_a_tenant_is_current_it_prunes_only_when_told_to_cover_all():
+    for name in ("acme", "globex"):
+        run_in("completed", tenant_id=name)
+
+    with tenant("acme"):
+        for arguments in ({}, {"dry_run": True}, {"tenant_id": "acme"}, {"tenant_id": None}):
+            with pytest.raises(InvalidTenant):
+                runs.prune(older_than="1d", **arguments)
+        assert Run.objects.count() == 2
+        assert runs.prune(older_than="1d", tenant_id=runs.ALL_TENANTS).deleted == 2
+
+
+@pytest.mark.django_db
+def test_the_command_covers_all_tenants_whichever_is_current():
+    run_in("completed", tenant_id="globex")
+
+    with tenant("acme"):
+        call_command("tenantfair_prune", "--older-than", "1d")
+
+    assert not Run.objects.exists()

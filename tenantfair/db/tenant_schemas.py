@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import inspect
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from importlib import metadata
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final, NoReturn, ParamSpec, TypeVar
 
 from django.apps import apps
 from django.conf import settings
@@ -22,6 +24,28 @@ T = TypeVar("T")
 OLDEST_VERSION: Final = "4.1.3"
 # The connection in whose schema the event loops of this context begin. Django gives each loop its own.
 followed: Final = ContextVar[Any]("tenantfair_followed_connection", default=None)
+
+
+class _Unnamed(str):
+    """The schema name of a thread that has named none. It cannot become part of a cache key or a path."""
+
+    def refuse(self, *_: object) -> NoReturn:
+        raise InvalidTenant(
+            "this thread has no schema: name one with schema_context(), or let the task submit the work to"
+            " a ThreadPoolExecutor"
+        )
+
+    __add__ = __radd__ = refuse
+
+    def __str__(self) -> str:
+        # django-tenants' log filter and its cache keys format this same object, so only the caller differs.
+        callers = traceback.walk_stack(inspect.currentframe())
+        if not any(frame.f_globals.get("__name__") == "logging" for frame, _ in callers):
+            self.refuse()
+        return super().__str__()
+
+    def __format__(self, spec: str) -> str:
+        return format(str(self), spec)
 
 
 def public_schema() -> str:
@@ -91,13 +115,13 @@ def with_current_schema(function: Callable[P, T]) -> Callable[P, T]:
 
 
 def without_schema(function: Callable[P, T]) -> Callable[P, T]:
-    """Return a function whose queries raise `InvalidTenant` until it names a schema."""
+    """Return a function whose queries, cache keys and files raise `InvalidTenant` until it names a schema."""
 
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
         with schema_restored() as connection, followed_by_loops(connection):
             connection.set_schema_to_public()
             # On the tenant object, which blocks restore, and which loops and jobs inherit.
-            connection.tenant.tenantfair_is_unnamed = True
+            connection.tenant.schema_name = _Unnamed(public_schema())
             inherit(connection, connection.tenant, include_public=True)
             return function(*args, **kwargs)
 
@@ -114,16 +138,13 @@ def inherit(connection: Any, tenant: object, include_public: bool) -> None:
 
 def is_unnamed(connection: Any) -> bool:
     """Return whether the connection's thread has yet to name a schema."""
-    return hasattr(connection.tenant, "tenantfair_is_unnamed")
+    return isinstance(connection.schema_name, _Unnamed)
 
 
 def named_schema(connection: Any) -> str:
     """Return the connection's schema, or raise `InvalidTenant` if its thread has yet to name one."""
     if is_unnamed(connection):
-        raise InvalidTenant(
-            "this thread has no schema: name one with schema_context(), or let the task submit the work to"
-            " a ThreadPoolExecutor"
-        )
+        connection.schema_name.refuse()
     schema: str = connection.schema_name
     return schema
 

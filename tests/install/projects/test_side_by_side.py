@@ -1,4 +1,4 @@
-"""Three customers sign up and work at random beside a real worker. No row ends in another's schema."""
+"""Three customers sign up and work at random beside a real worker. No write lands with another."""
 
 import pytest
 
@@ -19,6 +19,15 @@ FILES = {
         ROOT_URLCONF, ALLOWED_HOSTS = "jobs", ["*"]
         TASKS = {"default": {"BACKEND": "tenantfair.contrib.django_tenants.DjangoTenantsBackend"}}
         TENANTFAIR = {"RETRY_LIMIT": 0}
+        CACHES = {"default": {
+            "BACKEND": "django.core.cache.backends.filebased.FileBasedCache", "LOCATION": "cache",
+            "KEY_FUNCTION": "django_tenants.cache.make_key", "TIMEOUT": None,
+        }}
+        MEDIA_ROOT, MEDIA_URL = "media", "/media/"
+        STORAGES = {"default": {"BACKEND": "django_tenants.files.storage.TenantFileSystemStorage"}}
+        # Seed 1 appends the schema to the path, and seed 2 formats it in.
+        import os
+        MULTITENANT_RELATIVE_MEDIA_ROOT = "%s" if os.environ["SEED"] == "2" else ""
     """,
     "customers/__init__.py": "",
     "customers/models.py": """
@@ -33,15 +42,19 @@ FILES = {
             text = models.TextField(unique=True)
     """,
     "jobs.py": """
-        import asyncio, queue, threading
+        import asyncio, io, logging, queue, threading
         from concurrent.futures import Future, ThreadPoolExecutor
-        from functools import cache
+        from functools import cache, partial
+        from django.core.cache import caches
+        from django.core.files.base import ContentFile
+        from django.core.files.storage import default_storage
         from django.db import transaction
         from django.http import HttpResponse
         from django.urls import path
+        from django_tenants.log import TenantContextFilter
         from django_tenants.utils import schema_context
         from notes.models import Note
-        from tenantfair import task
+        from tenantfair import runs, task
         from tenantfair.compat import TaskResultDoesNotExist, signals
         from tenantfair.exceptions import InvalidTenant
 
@@ -51,11 +64,36 @@ FILES = {
         def write(text):
             Note.objects.create(text=text)
 
-        def named(text):
-            schema_context(text.split()[0])(write)(text)
+        STORES = {
+            "rows": write,
+            "cache": lambda text: caches["default"].set(text.replace(" ", "-"), text),
+            "files": lambda text: default_storage.save(text, ContentFile(b"")),
+        }
 
-        def in_loop(text):
-            asyncio.run(Note.objects.acreate(text=text))
+        def plain(store, text):
+            STORES[store](text)
+
+        def named(store, text):
+            schema_context(text.split()[0])(plain)(store, text)
+
+        def after_a_block(store, text):
+            with schema_context("public"):
+                pass
+            plain(store, text)
+
+        def in_loop(store, text):
+            async def awrite():
+                await Note.objects.acreate(text=text) if store == "rows" else plain(store, text)
+
+            asyncio.run(awrite())
+
+        def log_schema(lines, text):
+            for form, style in (("%(schema_name)s", "%"), ("{schema_name:.20}", "{")):
+                handler = logging.StreamHandler(stream := io.StringIO())
+                handler.addFilter(TenantContextFilter())
+                handler.setFormatter(logging.Formatter(form, style=style))
+                handler.handle(logging.makeLogRecord({}))
+                lines.append(stream.getvalue().strip())
 
         def resolve(future, function, text):
             try:
@@ -86,15 +124,21 @@ FILES = {
             "shared thread": in_shared_thread,
             "new thread": in_new_thread,
         }
-        WRITES = {"plain": write, "loop": in_loop, "named": named}
+        WRITES = {"plain": plain, "loop": in_loop, "named": named, "after a block": after_a_block}
+
+        def outcome(function, *args, **kwargs):
+            try:
+                function(*args, **kwargs)
+            except InvalidTenant:
+                return "raised"
+            return "done"
 
         @task
         def work(text, place="task", how="plain"):
-            try:
-                PLACES[place](WRITES[how], text)
-            except InvalidTenant:
-                return "raised"
-            return "written"
+            found = {store: outcome(PLACES[place], partial(WRITES[how], store), text) for store in STORES}
+            found["prune"] = outcome(PLACES[place], lambda _: runs.prune(older_than="0s"), text)
+            PLACES[place](partial(log_schema, lines := []), text)
+            return found | {"log": lines}
 
         @task(send_at_once=True)
         def welcome(text):
@@ -117,11 +161,16 @@ FILES = {
             except TaskResultDoesNotExist:
                 return HttpResponse(status=404)
 
-        urlpatterns = [path("send", send), path("show/<result_id>", show)]
+        def prune(request):
+            return HttpResponse(outcome(runs.prune, older_than="0s"))
+
+        urlpatterns = [path("send", send), path("prune", prune), path("show/<result_id>", show)]
     """,
     "scenes.py": """
         import os, random, subprocess, sys, threading
         from concurrent.futures import ThreadPoolExecutor
+        from django.core.cache import cache
+        from django.core.files.storage import default_storage
         from django.db import connection, transaction
         from django.test import Client
         from django_tenants.utils import schema_context
@@ -153,6 +202,7 @@ FILES = {
                 data = {"text": f"{owner} {number} from {name}", "place": place, "how": how}
                 shown = client.get(f"/show/{client.post('/send', data).content.decode()}")
                 assert shown.status_code == (200 if owner == name else 404)
+                assert chance.random() < 0.8 or client.post("/prune").content == b"raised"
             assert client.post("/send", data).status_code == 500  # its receiver's row exists
             connection.close()
 
@@ -165,30 +215,39 @@ FILES = {
                         runs.wait(run_id, timeout=120)
                 finally:
                     worker.terminate()
-            rows = {name: schema_context(name)(texts)() for name in ["public", *NAMES]}
-            return [rows, list(Run.objects.values_list("args", "result"))]
+            results = list(Run.objects.values_list("args", "result"))
+            keys = [args[0].replace(" ", "-") for args, _ in results]
+            stored = {name: schema_context(name)(texts)(keys) for name in ["public", *NAMES]}
+            with schema_context("acme"):
+                return [stored, results, runs.prune(older_than="0s", tenant_id=runs.ALL_TENANTS).deleted]
 
-        def texts():
-            return sorted(Note.objects.values_list("text", flat=True))
+        def texts(keys):
+            return {
+                "rows": sorted(Note.objects.values_list("text", flat=True)),
+                "cache": sorted(cache.get_many(keys).values()),
+                "files": sorted(default_storage.listdir("")[1]),
+            }
     """,
 }
 
 
 @pytest.mark.parametrize(("seed", "flags"), [("1", ""), ("2", "--pool processes --concurrency 4")])
-def test_every_row_ends_in_its_own_customers_schema_or_its_write_raises(tmp_path, monkeypatch, seed, flags):
+def test_every_write_ends_with_its_own_customer_or_raises(tmp_path, monkeypatch, seed, flags):
     monkeypatch.setenv("SEED", seed)
     monkeypatch.setenv("FLAGS", flags)
     with project_of(tmp_path, FILES) as project:
         project.manage("makemigrations", "customers", "notes")
         project.manage("migrate_schemas", "--shared")
-        rows, results = project.evaluate("side_by_side")
+        stored, results, pruned = project.evaluate("side_by_side")
 
-    expected = {name: [] for name in rows}
+    expected = {name: {"rows": [], "cache": [], "files": []} for name in stored}
     for (text, *way), result in results:
-        is_unnamed = bool(way) and way[0].endswith("thread") and way[1] != "named"
-        assert result == ("raised" if is_unnamed else "written"), way
-        expected[text.split()[0]] += [text] * (not is_unnamed) + [f"{text} enqueued"] * (
-            "welcome" not in text
-        )
-    assert len(results) == 3 * 42
-    assert rows == {name: sorted(texts) for name, texts in expected.items()}
+        owner, in_thread = text.split()[0], bool(way) and way[0].endswith("thread")
+        is_unnamed = in_thread and way[1] != "named"
+        writes = dict.fromkeys(expected[owner], "raised" if is_unnamed else "done")
+        assert result == writes | {"prune": "raised", "log": ["public" if in_thread else owner] * 2}, way
+        for texts in expected[owner].values():
+            texts.extend([] if is_unnamed else [text])
+        expected[owner]["rows"] += [] if "welcome" in text else [f"{text} enqueued"]
+    assert len(results) == pruned == 3 * 42
+    assert stored == {name: {store: sorted(own[store]) for store in own} for name, own in expected.items()}

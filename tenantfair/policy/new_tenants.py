@@ -14,6 +14,7 @@ from django.db import Error, transaction
 
 from tenantfair.db import Database, dedicated
 from tenantfair.db.deadlines import Deadline
+from tenantfair.policy.placement import is_one_of_many
 from tenantfair.sql import statement
 
 # A pooler makes the second connection wait while callers hold all of its own.
@@ -36,7 +37,8 @@ class _SecondConnection:
 
 def create_apart(database: Database, scope_keys: Sequence[str]) -> None:
     """Commit the missing rows by themselves. If that fails, the caller's transaction creates them."""
-    if not database.in_transaction or database.is_under_test_case:
+    # Among many databases, the row says where the tenant lives, which a rollback must undo.
+    if not database.in_transaction or database.is_under_test_case or is_one_of_many(database.alias):
         return
     missing, table = database.one("missing_partitions", {"scope_keys": list(scope_keys)})
     if not missing or (second := _second_connection(database)).has_failed:

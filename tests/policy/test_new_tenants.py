@@ -1,13 +1,15 @@
 """A transaction can give a new tenant its limits, and send a task of that tenant at once."""
 
 import pytest
-from django.db import connection, transaction
+from django.db import OperationalError, connection, transaction
 from django.db.backends.signals import connection_created
 
 from tenantfair import policy, runs
 from tenantfair.db import Database, dedicated
 from tenantfair.models import Partition, Run
 from tests.runs.enqueuing.test_at_once import alert
+from tests.support.db.many_databases import PLACED
+from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -104,6 +106,33 @@ def test_a_tenant_can_be_removed_and_configured_in_one_transaction():
         policy.configure("acme", weight=3)
 
     assert Partition.objects.get().weight == 3
+
+
+@every_plan
+def test_a_sign_up_that_is_rolled_back_does_not_choose_the_database(east, store_plan):
+    with transaction.atomic():
+        store_plan()
+        transaction.set_rollback(True)
+
+    PLACED.update(dict.fromkeys(["acme", "holding", "branch"], east))
+    with transaction.atomic(using=east):
+        store_plan()
+    run_id = runs.enqueue(echo, tenant_id="acme")
+
+    assert not Partition.objects.using("default").exists()
+    assert Run.objects.using(east).get().run_id == run_id
+
+
+def test_with_many_databases_the_limits_follow_a_send(east):
+    with transaction.atomic():
+        runs.enqueue(alert, tenant_id="acme")
+        policy.configure("acme", weight=2)
+    with transaction.atomic():
+        policy.configure("globex", weight=2)
+        with pytest.raises(OperationalError):
+            runs.enqueue(alert, tenant_id="globex")
+
+    assert (Run.objects.get().tenant_id, Partition.objects.filter(weight=2).count()) == ("acme", 2)
 
 
 @pytest.mark.django_db

@@ -3,6 +3,7 @@
 --
 -- A mark is a shared advisory lock (scope, this transaction's runs so far), so a commit or any rollback ends it.
 -- (scope, 0) is a mutex for the length of this call. (scope, -1) says that a mark is too large to be ignored.
+-- Any other mark comes with the mark 1, so those two locks tell whether there are marks at all.
 CREATE OR REPLACE FUNCTION tenantfair_mark_backlog(p_scope_key text, p_added integer, p_most bigint)
     RETURNS boolean
     LANGUAGE plpgsql
@@ -21,6 +22,7 @@ DECLARE
     v_open   bigint := 0;
     v_before bigint;
     v_is_large  boolean;
+    v_is_alone  boolean;
     v_must_look boolean;
 BEGIN
     IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'INSERT'::text) THEN
@@ -43,7 +45,10 @@ BEGIN
     v_is_large := v_own * 2 * current_setting('max_connections')::bigint > p_most;
     BEGIN
         PERFORM pg_advisory_lock(c_key, 0);
-        v_must_look := CASE WHEN v_is_large THEN true WHEN pg_try_advisory_lock(c_key, -1) THEN NOT pg_advisory_unlock(c_key, -1) ELSE true END;
+        -- Reading pg_locks takes as long as the server has locks, and holds up all sessions that want one.
+        v_must_look := CASE WHEN pg_try_advisory_lock(c_key, -1) THEN NOT pg_advisory_unlock(c_key, -1) ELSE true END;
+        v_is_alone := CASE WHEN v_must_look THEN false WHEN pg_try_advisory_lock(c_key, 1) THEN pg_advisory_unlock(c_key, 1) ELSE false END;
+        v_must_look := v_must_look OR v_is_large AND NOT v_is_alone;
         LOOP
             -- Marks first, so that no commit is missed. If one was counted twice, the next round finds fewer.
             IF v_must_look THEN
@@ -60,17 +65,18 @@ BEGIN
             v_count := coalesce((SELECT unfinished_count FROM tenantfair_schedule WHERE scope_key = p_scope_key), 0);
             EXIT WHEN CASE
                 WHEN v_must_look THEN v_count + v_open + v_own <= p_most OR v_open = v_before
-                ELSE v_count * 2 <= p_most
+                ELSE v_is_alone OR v_count * 2 <= p_most
             END;
             v_before := CASE WHEN v_must_look THEN v_open END;
             v_must_look := true;
         END LOOP;
         IF v_count + v_open + v_own <= p_most THEN
-            PERFORM tenantfair_take_mark(c_key, v_mark::integer), CASE WHEN v_is_large THEN tenantfair_take_mark(c_key, -1) END;
+            PERFORM tenantfair_take_mark(c_key, v_mark::integer),
+                CASE WHEN v_is_large THEN tenantfair_take_mark(c_key, -1) WHEN v_mark > 1 THEN tenantfair_take_mark(c_key, 1) END;
         END IF;
         PERFORM pg_advisory_unlock(c_key, 0);
     EXCEPTION WHEN OTHERS OR query_canceled THEN
-        PERFORM pg_advisory_unlock(c_key, 0), pg_advisory_unlock(c_key, -1);
+        PERFORM pg_advisory_unlock(c_key, 0), pg_advisory_unlock(c_key, 1), pg_advisory_unlock(c_key, -1);
         RAISE;
     END;
     RETURN v_count + v_open + v_own <= p_most;

@@ -1,13 +1,14 @@
 """A quota counts the runs of open transactions, waits for none of them, and refuses no call that fits."""
 
 import uuid
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 
 import pytest
 from django.db import connection, transaction
 
 from tenantfair import runs
+from tenantfair.db import Database
 from tenantfair.exceptions import BacklogFull
 from tenantfair.models import Run
 from tests.runs.enqueuing.test_backlog import WAYS, debounced, default_quota, many, room
@@ -25,6 +26,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 WAYS = WAYS | {
     "many keyed": lambda tenant: runs.enqueue_many(many(2, tenant, unique_key=uuid.uuid4())),
+    "debounced": lambda tenant: runs.enqueue(debounced, args=[str(uuid.uuid4())], tenant_id=tenant),
     "batch": lambda tenant: runs.enqueue_batch(many(1, tenant)),
 }
 every_way = pytest.mark.parametrize("enqueue", WAYS.values(), ids=WAYS)
@@ -133,15 +135,55 @@ def test_a_double_click_on_the_last_room_gets_the_same_run(settings):
     assert second.result(LONGEST_WAIT_SECONDS) == first
 
 
-def test_overlapping_debounced_enqueues_of_one_key_need_room_once(settings):
-    default_quota(settings, 1)
+@pytest.mark.parametrize("quota", [1, 2])
+def test_overlapping_debounced_enqueues_of_one_key_each_need_room_until_they_are_merged(settings, quota):
+    default_quota(settings, quota)
     save = partial(runs.enqueue, debounced, args=[1], tenant_id="acme")
 
     with transaction.atomic():
         save()
-        elsewhere(save)
+        save()
+        with pytest.raises(BacklogFull) if quota == 1 else nullcontext():
+            elsewhere(save)
+    save()
 
-    assert Run.objects.filter(finished_at=None).count() == 1
+    assert (Run.objects.filter(finished_at=None).count(), room()) == (1, quota - 1)
+
+
+def reads_the_lock_table(enqueue):
+    """Return whether an enqueue queries `pg_locks`, whose own lock then lasts until the rollback."""
+    query = "SELECT FROM pg_locks WHERE relation = 'pg_locks'::regclass AND pid = %s"
+    with sessions() as connect, transaction.atomic():
+        enqueue("acme")
+        enqueue("acme")
+        found = connect().execute(query, [connection.connection.info.backend_pid]).fetchall()
+        transaction.set_rollback(True)
+    return bool(found)
+
+
+@every_way
+@pytest.mark.parametrize("is_small", [True, False])
+def test_the_lock_table_is_read_only_beside_a_mark_for_the_same_tenant(settings, enqueue, is_small):
+    # Under the large quota, the marks are too small to matter until half of it is used.
+    quota = 20 if is_small else 8 * int(Database("default").raw("SHOW max_connections")[0][0])
+    default_quota(settings, quota)
+    runs.enqueue_many(many(quota // 2 + 1))
+    reads = partial(elsewhere, partial(reads_the_lock_table, enqueue))
+
+    with transaction.atomic():
+        enqueue("globex")
+        assert not reads()
+        runs.enqueue_many(many(2))
+        assert reads()
+    assert not reads()
+
+
+def test_a_first_mark_of_several_runs_is_seen(settings):
+    default_quota(settings, 5)
+
+    with transaction.atomic():
+        runs.enqueue_many(many(3))
+        assert elsewhere(room) == 2
 
 
 @every_way

@@ -1,9 +1,10 @@
 """Code that runs with the owner's rights is documented, and gives a role without grants no way to write."""
 
 import re
+from contextlib import suppress
 
 import pytest
-from django.db import DatabaseError, connection, transaction
+from django.db import DatabaseError, ProgrammingError, connection, transaction
 
 from tenantfair import runs
 from tenantfair.db import Database, sqlstates
@@ -11,7 +12,9 @@ from tenantfair.models import Run
 from tenantfair.runs.successors import follow_ups
 from tenantfair.sql import manifest
 from tests.runs.batches.support import batch_of
+from tests.runs.enqueuing.test_backlog import debounced
 from tests.support.docs_pages import ROOT, code, table
+from tests.support.factories import claim, policy_in_force
 from tests.support.tasks import add
 
 FUNCTIONS = manifest.functions()
@@ -105,6 +108,27 @@ def written(cursor):
     return cursor.execute(
         "SELECT sum(n_tup_ins + n_tup_upd + n_tup_del) FROM pg_stat_xact_user_tables"
     ).fetchone()
+
+
+@pytest.mark.parametrize("columns", ["status", "scope_key", "serial_key", "scope_key, serial_key"])
+def test_a_role_sees_tenants_and_serial_keys_only_if_it_may_read_those_columns(cursor, columns):
+    def seen(source):
+        with suppress(ProgrammingError):
+            return str(cursor.execute(f"SELECT * FROM {source}").fetchall())
+        return ""
+
+    policy_in_force()
+    stopping = runs.enqueue(add, args=[1], tenant_id="acme", serial_key="ada@example.com")
+    claim()
+    runs.cancel(stopping)
+    for _ in range(2):
+        runs.enqueue(debounced, args=[1], tenant_id="acme")
+    cursor.execute(f"GRANT SELECT ({columns}) ON tenantfair_run TO tf_stranger; SET ROLE tf_stranger")
+
+    for source in ("tenantfair_place", "tenantfair_handovers()"):
+        shown = [value in seen(source) for value in ("acme", "ada@example.com")]
+        assert shown == [columns == "scope_key, serial_key"] * 2
+    assert ("acme" in seen("tenantfair_absorbed_ids('{}')")) == ("scope_key" in columns)
 
 
 def test_no_trigger_function_fires_for_a_table_of_another_role(cursor):

@@ -10,3 +10,14 @@ AS $tenantfair_caller_may$
         coalesce(nullif(current_setting('role'), 'none'), session_user::text)::name, p_table::oid, p_rights
     )
 $tenantfair_caller_may$;
+
+-- Whether the caller may read one column of the runs. Functions ask this before they show copies of its values.
+CREATE OR REPLACE FUNCTION tenantfair_caller_reads(p_column text)
+    RETURNS boolean
+    LANGUAGE sql
+    STABLE
+AS $tenantfair_caller_reads$
+    SELECT has_column_privilege(
+        coalesce(nullif(current_setting('role'), 'none'), session_user::text)::name, 'tenantfair_run'::regclass::oid, p_column, 'SELECT'::text
+    )
+$tenantfair_caller_reads$;

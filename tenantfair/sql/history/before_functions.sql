@@ -19,11 +19,13 @@ BEGIN
 END
 $$;
 
--- The places of cancelled runs (sql/places/), for every role that may read runs. A function with the owner's rights would
--- cost each claim a call for each busy tenant.
+-- The places of cancelled runs (sql/places/), for every role that may read the runs' tenants and serial keys. A function
+-- with the owner's rights would cost each claim a call for each busy tenant.
 CREATE OR REPLACE VIEW tenantfair_place AS
 SELECT scope_key || '' AS scope_key, queue_name, run_id, not_before, serial_key, end_key, batch_id
 FROM tenantfair_handover
-WHERE queue_name IS NOT NULL AND has_any_column_privilege('tenantfair_run'::regclass::oid, 'SELECT'::text);
+WHERE queue_name IS NOT NULL
+    AND has_column_privilege('tenantfair_run'::regclass::oid, 'scope_key'::text, 'SELECT'::text)
+    AND has_column_privilege('tenantfair_run'::regclass::oid, 'serial_key'::text, 'SELECT'::text);
 
 GRANT SELECT ON tenantfair_place TO PUBLIC;

@@ -9,7 +9,7 @@ CREATE OR REPLACE FUNCTION tenantfair_handovers()
     SET enable_bitmapscan = off
 AS $tenantfair_handovers$
 BEGIN
-    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT'::text) THEN
+    IF NOT (tenantfair_caller_reads('scope_key'::text) AND tenantfair_caller_reads('serial_key'::text)) THEN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
     END IF;
     RETURN QUERY

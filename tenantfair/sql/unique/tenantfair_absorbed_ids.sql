@@ -9,7 +9,7 @@ CREATE OR REPLACE FUNCTION tenantfair_absorbed_ids(p_known text[])
     SET enable_bitmapscan = off
 AS $tenantfair_absorbed_ids$
 BEGIN
-    IF NOT tenantfair_caller_may('tenantfair_run'::regclass, 'SELECT'::text) THEN
+    IF NOT tenantfair_caller_reads('scope_key'::text) THEN
         RAISE EXCEPTION 'permission denied for table tenantfair_run' USING ERRCODE = 'insufficient_privilege';
     END IF;
     tenant := (SELECT scope_key FROM tenantfair_absorbed ORDER BY scope_key LIMIT 1);

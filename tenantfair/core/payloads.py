@@ -28,6 +28,7 @@ from tenantfair.exceptions import InvalidPayload
 _FLAT_ITEMS: Final = 64
 _FLAT_ROW_BYTES: Final = 4096
 _LEAVES: Final = (str, bytes, int, float, NoneType)
+_SIZE_SETTING: Final = "MAX_PAYLOAD_BYTES"
 
 USE_JSON: Final = "Use JSON values: a model's pk, str() of a UUID or a Decimal, isoformat() of a date."
 
@@ -46,18 +47,28 @@ def current_limits(task_path: str = "") -> Settings:
     return replace(settings, max_payload_bytes=MOST_PAYLOAD_BYTES) if is_lifted else settings
 
 
-def encode(value: object, *, what: str, limits: Settings | None = None, task_path: str = "") -> str:
+def encode(
+    value: object,
+    *,
+    what: str,
+    limits: Settings | None = None,
+    task_path: str = "",
+    own_limit: int | None = None,
+) -> str:
     """Return `value` as JSON text. Raises `InvalidPayload`, naming `what`, if it cannot be stored unchanged.
 
     It refuses NaN and infinities, U+0000, lone surrogates, types JSON does not know, nesting beyond the
     depth limit and text beyond the size limit. Tuples become lists, as in `django.tasks`. `limits` saves
-    reading the settings again for each of many values.
+    reading the settings again for each of many values. `own_limit` is a further limit on the size.
     """
     limits = limits or current_limits(task_path)
-    flat = _flat(value, limits.max_payload_bytes)
+    max_bytes, limit_name = limits.max_payload_bytes, _SIZE_SETTING
+    if own_limit is not None and own_limit <= max_bytes:
+        max_bytes, limit_name = own_limit, f"the limit for {what}"
+    flat = _flat(value, max_bytes)
     if flat is not None:
         return flat
-    writer = _Writer(what, limits.max_payload_bytes, limits.max_payload_depth)
+    writer = _Writer(what, max_bytes, limits.max_payload_depth, limit_name)
     try:
         writer.write(value, 0)
         text = "".join(writer.parts)
@@ -68,8 +79,8 @@ def encode(value: object, *, what: str, limits: Settings | None = None, task_pat
         raise InvalidPayload(f"{what} holds a lone surrogate") from error
     except Exception as error:  # a custom container runs its own code, which may raise anything
         raise InvalidPayload(f"{what} cannot be read: {type(error).__name__}") from error
-    if size > limits.max_payload_bytes:
-        raise too_large(f"{what} has", limits.max_payload_bytes, size)
+    if size > max_bytes:
+        raise too_large(f"{what} has", max_bytes, size, limit_name=limit_name)
     return text
 
 
@@ -98,10 +109,12 @@ def require_bounded(value: object, *, what: str) -> None:
     visit(value, 0)
 
 
-def too_large(what_has: str, limit: int, size: int | None = None, advice: str = "") -> InvalidPayload:
+def too_large(
+    what_has: str, limit: int, size: int | None = None, advice: str = "", limit_name: str = _SIZE_SETTING
+) -> InvalidPayload:
     """Return the error for a payload above `limit`. `size` is None if it was not read to its end."""
     amount = f"more than {limit}" if size is None else size
-    return InvalidPayload(f"{what_has} {amount} bytes of JSON, and MAX_PAYLOAD_BYTES is {limit}{advice}")
+    return InvalidPayload(f"{what_has} {amount} bytes of JSON, and {limit_name} is {limit}{advice}")
 
 
 def size_of(text: str) -> int:
@@ -154,8 +167,9 @@ def _scalar(value: object, max_bytes: int) -> str:
 class _Writer:
     """Writes one value in one pass, and stops as soon as the text is longer than the limit."""
 
-    def __init__(self, what: str, max_bytes: int, max_depth: int) -> None:
+    def __init__(self, what: str, max_bytes: int, max_depth: int, limit_name: str) -> None:
         self.what = what
+        self.limit_name = limit_name
         self.max_bytes = max_bytes
         self.max_depth = max_depth
         self.parts: list[str] = []
@@ -260,4 +274,4 @@ class _Writer:
         self.parts.append(part)
 
     def _too_large(self) -> NoReturn:
-        raise too_large(f"{self.what} has", self.max_bytes)
+        raise too_large(f"{self.what} has", self.max_bytes, limit_name=self.limit_name)

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from functools import partial
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from tenantfair.connections import commit_callbacks
@@ -69,15 +70,12 @@ def merged(text: str | None, *others: Mapping[str, Any] | None) -> str | None:
     for other in others:
         if other is None:
             continue
-        if not isinstance(other, Mapping) or not all(isinstance(key, str) for key in other):
+        # So many keys are above the limit already.
+        given = dict(islice(other.items(), MAX_BYTES)) if isinstance(other, Mapping) else None
+        if given is None or not all(isinstance(key, str) for key in given):
             raise InvalidPayload("metadata is a mapping whose keys are strings")
-        values = {**(values or decoded(text)), **other}
-    if not values:
-        return text
-    text = payloads.encode(values, what="metadata")
-    if (size := payloads.size_of(text)) > MAX_BYTES:
-        raise InvalidPayload(f"metadata has {size} bytes of JSON, and may have at most {MAX_BYTES}")
-    return text
+        values = (values or decoded(text)) | given
+    return payloads.encode(values, what="metadata", own_limit=MAX_BYTES) if values else text
 
 
 def decoded(text: str | None) -> dict[str, Any]:

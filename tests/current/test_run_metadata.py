@@ -258,8 +258,30 @@ def test_it_is_an_object_with_names(bad):
 
 
 def test_the_limit_holds_for_the_merged_whole():
-    with metadata(**LARGEST), pytest.raises(InvalidPayload, match=r"4112 bytes .* at most 4096"):
+    with metadata(**LARGEST), pytest.raises(InvalidPayload, match="the limit for metadata is 4096"):
         read.using(tenant="acme", metadata=FRENCH).enqueue()
+
+
+@pytest.mark.parametrize(
+    "large",
+    [
+        lambda: {"x": "x" * 17_000_000},
+        lambda: {"x": "é" * 3000},
+        # Reading as far as the object would raise another error.
+        lambda: {"x": [*range(5000), object()]},
+        lambda: {**{str(number): 1 for number in range(5000)}, object(): 1},
+    ],
+)
+def test_it_is_refused_by_its_own_limit_and_read_no_further(large):
+    with pytest.raises(InvalidPayload, match="the limit for metadata is 4096"):
+        runs.enqueue(read, tenant_id="acme", metadata=large())
+
+
+def test_a_lower_limit_for_all_payloads_is_named_instead(settings):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 2048}
+
+    with pytest.raises(InvalidPayload, match="MAX_PAYLOAD_BYTES is 2048"):
+        runs.enqueue(read, tenant_id="acme", metadata=LARGEST)
 
 
 def test_anything_else_that_raw_sql_has_stored_counts_as_none():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -30,11 +30,14 @@ class Members:
 
     def columns(self, runs: Sequence[NewRun], stage: int | None) -> list[Columns]:
         """Return the rows for `runs`. Raises `InvalidRun`, `InvalidTenant` or `InvalidPayload`."""
+        return list(self.each_row(runs, stage))
+
+    def each_row(self, runs: Sequence[NewRun], stage: int | None) -> Iterator[Columns]:
+        """Yield the rows of `columns()`, so that the caller can stop before all are encoded."""
         # One for each call, because it keeps every task that it has seen.
         preparation = Preparation()
         # A batch keeps its tenant if TENANT_MODE has changed since its enqueue.
         tenant = self.tenant_id if get_settings().has_tenants else None
-        rows = []
         for new in runs:
             row = preparation.columns(as_member(new), otherwise=tenant or TENANTLESS)
             if row.tenant_id != tenant:
@@ -46,14 +49,13 @@ class Members:
                 )
             if row.serial_key is not None:
                 raise InvalidRun(f"a run of a batch cannot have a serial_key, but one of {row.task_path} has")
-            rows.append(row._replace(tenant_id=self.tenant_id, batch_id=self.batch_id, batch_stage=stage))
+            yield row._replace(tenant_id=self.tenant_id, batch_id=self.batch_id, batch_stage=stage)
         if not self.is_chosen:
             one_of_each_backend = {new.task.backend: new for new in runs}.values()
             if not set(map(backend_database, one_of_each_backend)) <= {None, self.database.alias}:
                 raise InvalidRun(
                     "a task's backend names another database than the batch's; name one by using="
                 )
-        return rows
 
     @staticmethod
     def given_ids(runs: Sequence[NewRun], rows: Sequence[Columns]) -> set[UUID]:

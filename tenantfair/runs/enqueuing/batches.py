@@ -31,6 +31,7 @@ from tenantfair.tenants import TENANTLESS_SCOPE, TenantKey, Tenantless
 _CHUNK_ROWS: Final = 1_000
 # A worker inserts a stage in the commit that also stores other tenants' outcomes.
 MOST_LATER_RUNS: Final = 5_000
+_ADVICE: Final = "; let a member add a large stage with enqueue_many(batch_id=)"
 
 
 def enqueue_batch(
@@ -56,13 +57,11 @@ def enqueue_batch(
     if not isinstance(allow_failures, bool):
         raise InvalidRun(f"allow_failures is True or False, not {type(allow_failures).__name__}")
     wanted = new_run_id() if batch_id is None else valid_id(batch_id)
-    stages = [
-        [stage] if isinstance(stage, NewRun) else list(_runs(stage, "a stage"))
-        for stage in _runs(then, "then")
-    ]
     reports = [] if on_failure is None else [on_failure]
     chunks = _chunks(_runs(members, "members"))
-    stage, first = _first_runs(next(chunks, []), stages)
+    first = next(chunks, [])
+    stages = _read_stages(then, has_members=bool(first))
+    stage, first = _first_runs(first, stages)
     batch = _members_of(wanted, next(chain(first, reports), None), tenant_id, using)
     later = _Later.prepare(batch, stages[stage:], reports)
     database = batch.database
@@ -100,6 +99,26 @@ def _chunks(runs: Iterator[NewRun]) -> Iterator[list[NewRun]]:
         yield chunk
 
 
+def _read_stages(then: Iterable[NewRun | Iterable[NewRun]], *, has_members: bool) -> list[list[NewRun]]:
+    """Return the stages of `then`. Raises `InvalidPayload` as soon as there are too many runs or stages."""
+    stages: list[list[NewRun]] = []
+    room, most_stages = MOST_LATER_RUNS, MOST_LATER_RUNS + (not has_members)
+    for stage in _runs(then, "then"):
+        given = [stage] if isinstance(stage, NewRun) else _runs(stage, "a stage")
+        if has_members:
+            runs = list(islice(given, room + 1))
+            room -= len(runs)
+        else:  # these are inserted at once, as members are
+            runs = list(given)
+            has_members = bool(runs)
+        stages.append(runs)
+        if room < 0:
+            raise InvalidPayload(f"then has more than {MOST_LATER_RUNS:,} runs{_ADVICE}")
+        if len(stages) > most_stages:
+            raise InvalidPayload(f"then has more than {MOST_LATER_RUNS:,} stages")
+    return stages
+
+
 def _first_runs(members: list[NewRun], stages: list[list[NewRun]]) -> tuple[int, list[NewRun]]:
     """Return the number and the runs of the first stage that has any; or the last number and no runs."""
     return next(((stage, runs) for stage, runs in enumerate([members, *stages]) if runs), (len(stages), []))
@@ -129,19 +148,20 @@ class _Later:
     @classmethod
     def prepare(cls, batch: Members, stages: Sequence[list[NewRun]], reports: list[NewRun]) -> _Later:
         """Validate the runs. Raises `InvalidPayload` unless they fit `MAX_PAYLOAD_BYTES` together."""
-        advice = "; let a member add a large stage with enqueue_many(batch_id=)"
-        if sum(map(len, stages)) > MOST_LATER_RUNS:
-            raise InvalidPayload(f"then has more than {MOST_LATER_RUNS:,} runs{advice}")
-        *then, on_failure = everything = [
-            [
-                stored(row, is_id_given=new.run_id is not None)
-                for new, row in zip(runs, batch.columns(runs, None), strict=True)
-            ]
-            for runs in (*stages, reports)
-        ]
+        what_has, limit = "then and on_failure have", get_settings().max_payload_bytes
+        everything: list[list[dict[str, Any]]] = []
+        argument_bytes = 0
+        for runs in (*stages, reports):
+            everything.append([])
+            for new, row in zip(runs, batch.each_row(runs, None), strict=True):
+                argument_bytes += len(row.args) + len(row.kwargs)
+                if argument_bytes > limit:
+                    raise payloads.too_large(what_has, limit, advice=_ADVICE)
+                everything[-1].append(stored(row, is_id_given=new.run_id is not None))
+        *then, on_failure = everything
         size = payloads.size_of(json.dumps(everything, ensure_ascii=False, separators=(",", ":")))
-        if (then or on_failure) and size > (limit := get_settings().max_payload_bytes):
-            raise payloads.too_large("then and on_failure have", limit, size, advice)
+        if (then or on_failure) and size > limit:
+            raise payloads.too_large(what_has, limit, size, _ADVICE)
         given = Counter(UUID(run["run_id"]) for run in chain(*everything) if "run_id" in run)
         if len(given) < given.total():
             raise RunExists(given.most_common(1)[0][0])

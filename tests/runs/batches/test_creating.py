@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+from itertools import repeat
 from uuid import uuid4
 
 import pytest
@@ -100,6 +101,44 @@ def test_the_later_stages_have_at_most_5000_runs():
     with pytest.raises(InvalidPayload, match="more than 5,000 runs; let a member add"):
         runs.enqueue_batch([named("c")], then=[half, [*half, named("d")]], tenant_id="acme")
     assert names() == ["b"]
+
+
+def endless(item):
+    yield from repeat(item, 5003)
+    pytest.fail("it was read far past the limit")
+
+
+@pytest.mark.parametrize(
+    ("then", "problem"),
+    [
+        (lambda: endless(named("a")), "runs"),
+        (lambda: endless([named("a")]), "runs"),
+        (lambda: [named("a"), endless(named("a"))], "runs"),
+        (lambda: endless([]), "stages"),
+    ],
+)
+@pytest.mark.parametrize("members", [0, 1])
+def test_the_later_stages_are_refused_as_soon_as_they_pass_the_limit(then, problem, members):
+    with pytest.raises(InvalidPayload, match=f"more than 5,000 {problem}"):
+        runs.enqueue_batch([named("b")] * members, then=then(), tenant_id="acme")
+
+    assert names() == []
+
+
+def test_a_stage_that_is_inserted_at_once_is_not_a_later_one(monkeypatch):
+    monkeypatch.setattr("tenantfair.runs.enqueuing.batches.MOST_LATER_RUNS", 2)
+
+    runs.enqueue_batch([], then=[[], [named("a")] * 3, [named("b")] * 2], tenant_id="acme")
+
+    assert names() == ["a"] * 3
+
+
+def test_no_later_run_is_encoded_once_their_size_has_passed_the_limit(settings):
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "MAX_PAYLOAD_BYTES": 2048}
+    stage = [*[named("x" * 1000)] * 3, runs.NewRun(task=echo, args=[object()])]
+
+    with pytest.raises(InvalidPayload, match="then and on_failure have more than 2048 bytes"):
+        runs.enqueue_batch([named("a")], then=[stage], tenant_id="acme")
 
 
 def test_an_id_of_another_batch_or_of_a_run_is_refused():

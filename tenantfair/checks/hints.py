@@ -35,8 +35,9 @@ HINTS: Final = {
     ),
     "tenantfair.W002": "Let db_for_read() and db_for_write() return that alias for the app label tenantfair.",
     "tenantfair.W003": (
-        'Retry such commits, or remove "isolation_level" from the alias\'s OPTIONS (and'
-        " default_transaction_isolation from the database and role)."
+        'Remove "isolation_level" from the alias\'s OPTIONS (and default_transaction_isolation from the'
+        " database and role), or retry the commits that fail. But no retry helps a transaction that enqueues"
+        " or sets limits for a tenant and also sends a task of that tenant with send_at_once."
     ),
     "tenantfair.W004": 'Put "django_tasks" into INSTALLED_APPS, before "tenantfair".',
     "tenantfair.W005": "Let both aliases name the same database on the same server, and not a replica.",

@@ -129,6 +129,7 @@ def test_w003_an_isolation_level_in_the_options(settings: Any, level: Any) -> No
         settings.DATABASE_ROUTERS = [Router(alias)]
 
         assert list(found()) == ["tenantfair.W003"]
+        assert "send_at_once" in checks.check_connection(None)[0].hint
 
 
 @database

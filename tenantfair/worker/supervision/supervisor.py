@@ -32,8 +32,8 @@ from tenantfair.worker.supervision.children import (
     Work,
     reap,
 )
+from tenantfair.worker.supervision.endings import Ending, Exit, ending_of
 from tenantfair.worker.system.commands import without_project
-from tenantfair.worker.system.exit_codes import EXIT_NO_SCRIPT
 from tenantfair.worker.system.lease_table import IS_SETTLED, SETTLING_SECONDS, STARTS
 from tenantfair.worker.system.reserve_board import RESERVE
 from tenantfair.worker.system.shared_files import open_shared_file
@@ -278,68 +278,86 @@ class Supervisor:
 
     def _judge(self, slot: _Slot, child: Child, code: int) -> None:
         """Decide what the end of a worker means for its runs, for its slot and for the command."""
+        is_current, report = child is slot.child, child.report
+        self._clear_away(slot, child)
+        facts = Exit(
+            code=code,
+            is_asked_to_stop=bool(self._requests.count),
+            has_reported=child.has_reported,
+            has_begun=bool(child.tables),
+            is_finished=report.is_finished,
+            had_predecessor=child.had_predecessor,
+            is_unloaded_reserve=slot is self._reserve and not slot.has_loaded,
+            is_only_worker=self._is_single and is_current,
+            reloads=self._options["reload"],
+            wants_successor=report.wants_successor and self._tasks_left != 0,
+            is_incomplete=report.is_incomplete,
+        )
+        ended = f"Worker process {child.pid} {describe_exit(code)}"
+        may_end = self._is_single or self._options["batch"]
+        match ending_of(facts):
+            case Ending.ASKED_TO_STOP:
+                # Before and after its work, a worker has no handler for a signal that all processes get.
+                is_harmless = (code == -signal.SIGTERM) if child.tables else (code < 0)
+                self._stop_with(EXIT_DRAINED if is_harmless else EXIT_UNDRAINED if child.killed_as else code)
+            case Ending.CLASHED:
+                self._back_off(slot, f"{ended} {_BESIDE_PREDECESSOR}")
+            case Ending.RESERVE_UNFIT:
+                self._stop_with(code or EXIT_FORCED)
+                log.critical("process_unfit", "%s %s", ended, _BESIDE_LENDER)
+            case Ending.NEVER_STARTED if may_end and slot is not self._reserve:
+                slot.is_done = True
+                self._codes.add(EXIT_FORCED)
+                log.critical("process_unfit", "%s %s", ended, _NEVER_STARTED)
+            case Ending.NEVER_STARTED:
+                self._back_off(slot, f"{ended} {_NEVER_STARTED}")
+            case Ending.RECYCLED:
+                self._count("recycled")
+                slot.failures, slot.healthy_at = 0, time.monotonic()
+            case Ending.DRAINED:
+                slot.is_done |= is_current and may_end
+            case Ending.INCOMPLETE:
+                slot.is_done = True
+                self._codes.add(code)
+            case Ending.FINAL:
+                self._stop_with(code)
+                if not self._is_single:
+                    log.critical("process_unfit", "%s; all are stopped", ended)
+            case Ending.CRASHED:
+                self._note_crash(slot, child)
+                self._back_off(slot, f"{ended} {_BESIDE_LENDER}" if facts.is_unloaded_reserve else ended)
+
+    def _clear_away(self, slot: _Slot, child: Child) -> None:
+        """Take a worker that has ended out of its slot, and have the runs that it has left settled."""
         child.close()
-        report, now = child.report, time.monotonic()
+        report = child.report
         self._ended.update(report.counters)
-        # A task can end the process with any code, so only a worker that has said so has chosen its own.
-        is_chosen = code >= 0 and (report.is_finished or not child.tables)
         if any(table.rows() for table in child.tables) and not self._stops[1:]:
             cause = child.killed_as or ("stopped" if report.is_finished else "crashed")
-            self._settle(slot, child.file, Death(cause, now, report))
+            self._settle(slot, child.file, Death(cause, time.monotonic(), report))
             self._resume_batch(slot)
         else:
             child.file.close()
-        if is_current := child is slot.child:
+        if child is slot.child:
             self._vacate(slot, child)
         else:
             slot.predecessors.remove(child)
             if slot is self._reserve:
                 self._resume_batch(slot)
 
-        ended = f"Worker process {child.pid} {describe_exit(code)}"
-        # With --reload, code that cannot be loaded is about to be corrected.
-        is_last = self._is_single and is_current and (report.is_finished or not self._options["reload"])
-        if self._requests.count:
-            # Before and after its work, a worker has no handler for a signal that is sent to all processes.
-            is_harmless = (code == -signal.SIGTERM) if child.tables else (code < 0)
-            self._stop_with(EXIT_DRAINED if is_harmless else EXIT_UNDRAINED if child.killed_as else code)
-        elif child.had_predecessor and not child.has_reported and code not in (EXIT_NO_SCRIPT, EXIT_UNFIT):
-            self._back_off(slot, f"{ended} {_BESIDE_PREDECESSOR}")
-        elif slot is self._reserve and code >= 0 and not (slot.has_loaded or self._options["reload"]):
-            self._stop_with(code or EXIT_FORCED)
-            log.critical("process_unfit", "%s %s", ended, _BESIDE_LENDER)
-        elif code == EXIT_DRAINED and not child.has_reported:
-            if slot is not self._reserve and (self._is_single or self._options["batch"]):
-                slot.is_done = True
-                self._codes.add(EXIT_FORCED)
-                log.critical("process_unfit", "%s %s", ended, _NEVER_STARTED)
-            else:
-                self._back_off(slot, f"{ended} {_NEVER_STARTED}")
-        elif is_chosen and report.wants_successor and code != EXIT_UNFIT and self._tasks_left != 0:
-            self._count("recycled")
-            slot.failures, slot.healthy_at = 0, now
-        elif is_chosen and code == EXIT_DRAINED:
-            slot.is_done |= is_current and (self._is_single or self._options["batch"])
-        elif is_chosen and report.is_incomplete:
-            slot.is_done = True
-            self._codes.add(code)
-        elif is_chosen and (is_last or code in (EXIT_NO_SCRIPT, EXIT_UNFIT)):
-            self._stop_with(code)
-            if not self._is_single:
-                log.critical("process_unfit", "%s; all are stopped", ended)
-        else:
-            self._count("crashed")
-            # A task's crash does not repeat, because its tenant is isolated now.
-            if now - child.started_at > _LONGEST_BACKOFF or any(table.running() for table in child.tables):
-                slot.failures = 0
-            if self._tasks_left == 0:
-                self._codes.add(EXIT_UNDRAINED if child.killed_as else EXIT_FORCED)
-            is_unloaded = slot is self._reserve and not slot.has_loaded
-            self._back_off(slot, f"{ended} {_BESIDE_LENDER}" if is_unloaded else ended)
+    def _note_crash(self, slot: _Slot, child: Child) -> None:
+        self._count("crashed")
+        # A task's crash does not repeat, because its tenant is isolated now.
+        had_tasks = any(table.running() for table in child.tables)
+        if had_tasks or time.monotonic() - child.started_at > _LONGEST_BACKOFF:
+            slot.failures = 0
+        if self._tasks_left == 0:
+            self._codes.add(EXIT_UNDRAINED if child.killed_as else EXIT_FORCED)
 
     def _resume_batch(self, slot: _Slot) -> None:
         """Have a worker look for the runs that one in `slot` has left behind."""
-        (self._lenders[0] if slot is self._reserve else slot).is_done &= not self._options["batch"]
+        if self._options["batch"]:
+            (self._lenders[0] if slot is self._reserve else slot).is_done = False
 
     def _tend_reserve(self) -> None:
         """Let the reserve start when a worker asks for it, and finish when none does any more."""

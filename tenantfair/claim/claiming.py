@@ -46,6 +46,7 @@ def claim_due(
     reserve: int = 0,
     ahead: bool = False,
     leaves_large: bool = False,
+    renewed_before: datetime | None = None,
 ) -> ClaimBatch:
     """Claim up to `demand` runs in a transaction of its own, and return what was granted.
 
@@ -54,7 +55,8 @@ def claim_due(
     to those queues, and each set of queues has its own cursor. If slots are shared, `reserve` is the part of
     the demand that is not lent to tenants above their share. `ahead` says that the leases may have to wait
     for threads; such a claim gets no run of a limited queue. With `leaves_large`, a lease with large payloads
-    comes without them, and `execute()` reads them.
+    comes without them, and `execute()` reads them. With `renewed_before`, an expired lease is taken over only
+    if its last renewal was before that time.
 
     `until` is a cursor position, as (laps, ring position). With it, the claim is repeated until a call grants
     something, no work is left, the cursor reaches `until`, 32 calls are made or 100 ms have passed. A given
@@ -67,7 +69,7 @@ def claim_due(
     """
     chosen = engine or get_engine()
     database = databases.default(using)
-    options: dict[str, Any] = {"now": now}
+    options: dict[str, Any] = {"now": now, "renewed_before": renewed_before}
     if (reserve := validate_reserve(reserve)) or queues is not None:
         if not isinstance(chosen, TenantFair):
             raise ConfigurationError('queues and a reserve need TENANTFAIR["ENGINE"] = "tenant_fair"')

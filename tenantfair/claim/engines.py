@@ -31,6 +31,7 @@ class TenantFair:
         demand: int,
         preference: Preference | None,
         now: datetime | None = None,
+        renewed_before: datetime | None = None,
         queues: Sequence[str] | None = None,
         reserve: int = 0,
         ahead: bool = False,
@@ -38,7 +39,7 @@ class TenantFair:
         """Return the claim statement. `now` is for tests; None is the database's clock."""
         names = None if queues is None else text_array(queues)
         params = {"now": now, "demand": demand, "preference": preference, "queues": names, "reserve": reserve}
-        return Plan(load("claim"), params | {"ahead": ahead})
+        return Plan(load("claim"), params | {"ahead": ahead, "renewed_before": renewed_before})
 
     @known_shape
     def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:
@@ -70,9 +71,16 @@ class Legacy:
 
     name = "legacy"
 
-    def plan(self, *, demand: int, preference: Preference | None, now: datetime | None = None) -> Plan:
+    def plan(
+        self,
+        *,
+        demand: int,
+        preference: Preference | None,
+        now: datetime | None = None,
+        renewed_before: datetime | None = None,
+    ) -> Plan:
         """Return the claim statement. It orders by age alone, so it ignores `preference`."""
-        return Plan(load("legacy_claim"), {"now": now, "demand": demand})
+        return Plan(load("legacy_claim"), {"now": now, "demand": demand, "renewed_before": renewed_before})
 
     @known_shape
     def decode(self, answer: Answer, *, demand: int) -> ClaimBatch:

@@ -7,6 +7,7 @@ import threading
 import time
 from dataclasses import replace
 from functools import partial
+from datetime import UTC, datetime
 from typing import Final
 
 from django.db import Error, InterfaceError, OperationalError
@@ -25,6 +26,7 @@ from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections.own import WorkerConnections
 from tenantfair.worker.fleet import Fleet
 from tenantfair.worker.pool import ThreadPool, ThreadShare
+from tenantfair.worker.renewals import Renewals
 from tenantfair.worker.settings_sync import Limits
 from tenantfair.worker.startup import preflight
 from tenantfair.worker.system.reserve_board import ReserveBoard, ReserveState
@@ -56,6 +58,7 @@ class DatabaseState:
         # Whether this is a lender, and one of its queues has a rate.
         self.shares_rate = False
         self.fleet = Fleet(config)
+        self.renewals = Renewals()
         self.limits = Limits(config)
         # The length of the domain's leases, which other workers' settings may decide.
         self.lease_seconds = config.settings.lease_seconds
@@ -104,11 +107,19 @@ class DatabaseState:
                 preflight.check_rights(config)
                 check_maintenance_rights(config)
                 preflight.check_server(config)
+                self.note_renewal()
                 # An outage ages the leases of live workers too.
                 if config.supervisor_pid and config.pool == "threads" and not self.has_met_outage:
                     suspect_orphans(self.connections.database)
                 seconds = spare_leases(self.connections.database, after_outage=self.has_met_outage)
                 self._spared_until = time.monotonic() + seconds
+
+    def note_renewal(self) -> float:
+        """Note that the worker's leases are renewed, and return the length of the domain's leases."""
+        now, seconds = self.connections.database.one("lease_clock")
+        seconds = seconds or self.lease_seconds  # the policy's row may be missing
+        self.renewals.note(datetime.fromtimestamp(now, UTC), seconds)
+        return float(seconds)
 
     def watch(self) -> None:
         """Notice migrations and other workers' settings. Raises what `prepare()` does if they do not fit."""

@@ -22,7 +22,7 @@ from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.connections.availability import Availability
 from tenantfair.worker.freezes import Freezes
 from tenantfair.worker.pool import ThreadShare
-from tenantfair.worker.system.lease_table import ABSENT, STARTS
+from tenantfair.worker.system.lease_table import ABSENT, KNOWN_LOST, STARTS
 from tenantfair.worker.system.watchdog import Watchdog
 
 
@@ -128,10 +128,17 @@ class HeldLeases:
         if self._watchdog and held.row is not None and not held.ended:
             self._watchdog.table.write_state(held.row, deadline or math.inf)
 
+    def note_stopping_lost(self, held: HeldLease) -> None:
+        """Note that the worker is stopping the task of a lost lease, so that its supervisor need not."""
+        with self._changed:
+            if self._owns_process and held.kill_child is None:
+                self._write_deadline(held, KNOWN_LOST)
+
     def note_absent(self, held: HeldLease, pid: int = 0) -> None:
         """Note that no code of `held` runs in this process: it has ended, or runs in the group of `pid`."""
-        if self._watchdog and held.row is not None:
-            self._watchdog.table.write_state(held.row, ABSENT, pid)
+        with self._changed:
+            if self._watchdog and held.row is not None:
+                self._watchdog.table.write_state(held.row, ABSENT, pid)
 
     def _monitor(self, lease: Lease) -> LeaseMonitor:
         return LeaseMonitor(draining=self.draining, excuses=partial(self._excuses, lease, time.monotonic()))

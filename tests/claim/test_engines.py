@@ -265,7 +265,9 @@ def test_a_legacy_claim_overtakes_only_the_runs_that_another_has_locked(flushed_
     slow = flushed_domain.session()
 
     with slow.transaction():
-        held = slow.execute(load("legacy_claim"), {"now": NOW, "demand": 2, "unflushed": False}).fetchall()
+        held = slow.execute(
+            load("legacy_claim"), {"now": NOW, "demand": 2, "unflushed": False, "renewed_before": None}
+        ).fetchall()
         overtaking = claim(Legacy(), 2)
 
     assert sorted(ids(flushed_domain, held)) == runs[:2]

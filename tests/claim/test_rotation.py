@@ -48,7 +48,7 @@ def legacy(domain: ClaimDomain) -> Callable[[int], list[int]]:
 
     def claim(demand: int) -> list[int]:
         rows = domain.db.execute(
-            load("legacy_claim"), {"now": NOW, "demand": demand, "unflushed": False}
+            load("legacy_claim"), {"now": NOW, "demand": demand, "unflushed": False, "renewed_before": None}
         ).fetchall()
         return domain.ids(sorted(rows, key=lambda row: row.outcome_ordinal))
 

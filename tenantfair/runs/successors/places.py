@@ -1,4 +1,4 @@
-"""Keeps and reads the places of cancelled runs whose tasks may still execute. `sql/places/` has the rules."""
+"""Keeps and reads the places of lost attempts whose tasks may still execute. `sql/places/` has the rules."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def of_tenant(database: Database, scope_key: str) -> dict[UUID, str]:
 
 
 def followed_by(database: Database, ids: Sequence[UUID]) -> dict[UUID, UUID]:
-    """Return the cancelled run whose task each of these runs or batches waits for, if there is one."""
+    """Return the run whose lost attempt each of these runs or batches waits for, if there is one."""
     return dict(database.rows("followed_places", {"ids": list(ids)})) if ids else {}
 
 

@@ -54,7 +54,7 @@ FROM (
 ) AS at
 CROSS JOIN LATERAL tenantfair_claim_queues(
     %(now)s::timestamptz,
-    %(now)s::timestamptz - make_interval(secs => coalesce(at.lease_seconds, 60)),
+    least(%(now)s::timestamptz - make_interval(secs => coalesce(at.lease_seconds, 60)), %(renewed_before)s::timestamptz),
     %(demand)s::integer,
     coalesce(at.max_attempts, 5),
     %(preference)s::text,

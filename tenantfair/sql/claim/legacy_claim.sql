@@ -12,7 +12,9 @@ WITH gate AS MATERIALIZED (
 clock AS MATERIALIZED (
     SELECT
         at.now,
-        tenantfair_cutoff(gate.lease_recovery, at.now - make_interval(secs => gate.lease_seconds)) AS expired_before,
+        tenantfair_cutoff(
+            gate.lease_recovery, least(at.now - make_interval(secs => gate.lease_seconds), %(renewed_before)s::timestamptz)
+        ) AS expired_before,
         gate.max_attempts,
         CASE
             WHEN %(unflushed)s::boolean THEN set_config('synchronous_commit', 'off', true)

@@ -1,4 +1,4 @@
--- For each of these runs and batches that waits for the task of a cancelled run, the id of that run.
+-- For each of these runs and batches that waits for the task of a cancelled or interrupted run, the id of that run.
 SELECT run.run_id, place.run_id
 FROM tenantfair_run AS run
 JOIN tenantfair_place AS place ON place.scope_key = run.scope_key AND (

@@ -19,7 +19,7 @@ from uuid import UUID
 
 from django.db import Error
 
-from tenantfair import claim, metrics, policy
+from tenantfair import claim, metrics
 from tenantfair.processes.jitter import jittered
 from tenantfair.runs.attempts.leases import extend
 from tenantfair.runs.successors import places
@@ -27,11 +27,11 @@ from tenantfair.worker import lost_leases
 from tenantfair.worker.connections.availability import HEARTBEAT
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.renewals import BEATS_PER_LEASE
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.waiting import backoff
 
 _LONGEST_STATEMENT: Final = 1000
-_BEATS_PER_LEASE: Final = 4
 _SKIPPED_SECONDS: Final = 0.05
 # How soon a worker notices that the run of a task has been cancelled.
 _CHECK_SECONDS: Final = 1.0
@@ -50,8 +50,10 @@ class Heartbeat(Service):
         super().__init__(context)
         self._leases = context.leases
         self._interval = self.config.settings.heartbeat_seconds
-        # When the next renewal of all leases is due.
+        # When the next renewal of all leases is due. Also by the wall clock, because the monotonic one
+        # stands still while the machine sleeps.
         self._due_at = 0.0
+        self._due_by_wall_clock = math.inf
         self._is_new = True
         # The leases whose rows were locked at their last renewal.
         self._skipped: list[HeldLease] = []
@@ -77,7 +79,11 @@ class Heartbeat(Service):
             with suppress(Error), self.context.connections.deadline(HEARTBEAT, factor=0.5):
                 self.context.database.connection.ensure_connection()
         is_shortened = self.context.state.lease_seconds < self._leases.lease_seconds and not self._failures
-        if is_due := is_shortened or time.monotonic() >= self._due_at:
+        if (
+            is_due := is_shortened
+            or time.monotonic() >= self._due_at
+            or time.time() >= self._due_by_wall_clock
+        ):
             action = self.renew
         elif self._skipped:
             action = self.renew_skipped
@@ -114,7 +120,7 @@ class Heartbeat(Service):
             pause = backoff(self._failures, longest=min(self._interval, self.config.interval))
         else:
             pause = jittered(self._interval)
-        self._due_at = time.monotonic() + pause
+        self._due_at, self._due_by_wall_clock = time.monotonic() + pause, time.time() + pause
 
     def renew(self) -> None:
         """Renew every lease held now, and mark those that are no longer this worker's."""
@@ -122,8 +128,8 @@ class Heartbeat(Service):
         self._extend(self._leases.to_renew())
         lost = [held for held in self._leases.unconcluded() if held.monitor.lost.is_set()]
         places.renew(self.context.database, (held.lease.claim_token for held in lost if held.keeps_place))
-        self._leases.lease_seconds = seconds = policy.get_default(using=self.config.using).lease_seconds
-        self._interval = min(self.config.settings.heartbeat_seconds, seconds / _BEATS_PER_LEASE)
+        self._leases.lease_seconds = seconds = self.context.state.note_renewal()
+        self._interval = min(self.config.settings.heartbeat_seconds, seconds / BEATS_PER_LEASE)
         if self.context.watchdog:
             # The start, not the end: a lease that was claimed meanwhile has not been renewed.
             self.context.watchdog.renewed(began)

@@ -8,6 +8,8 @@ from tenantfair.worker.system.lease_table import FROZEN_SECONDS
 
 # How long after the end of its drain a worker is killed, unless it is frozen.
 _LATE_SECONDS: Final = 10.0
+# A silent worker that has had a processor for this long is not just slow.
+_UNHINDERED_SECONDS: Final = 0.5
 
 
 class Vitals(NamedTuple):
@@ -17,6 +19,8 @@ class Vitals(NamedTuple):
     # When Python code last ran in the worker, and for how long the supervisor has seen it silent since.
     alive_at: float
     silent_seconds: float
+    # For how much of that silence it is known to have computed or slept, rather than waited for a processor.
+    unhindered_seconds: float
     # When each of the tasks in its threads has to stop, because of a time limit or a lost run.
     stops: list[float]
     stop_grace: float
@@ -33,10 +37,12 @@ class Vitals(NamedTuple):
 
 def reason_to_kill(worker: Vitals) -> Literal["frozen", "stopped"] | None:
     """Return why the worker must be killed now, or None to let it go on."""
-    is_frozen = worker.silent_seconds > FROZEN_SECONDS
-    if is_frozen and worker.now > worker.alive_at + worker.freeze_timeout:
+    is_silent = worker.silent_seconds > FROZEN_SECONDS
+    if is_silent and worker.silent_seconds > worker.freeze_timeout:
         return "frozen"
-    if is_frozen and any(worker.now > stop + worker.stop_grace for stop in worker.stops):
+    is_frozen = is_silent and worker.unhindered_seconds >= _UNHINDERED_SECONDS
+    # The worker has seen the stops before its last sign of life, and deals with those tasks itself.
+    if is_frozen and any(worker.alive_at < stop < worker.now - worker.stop_grace for stop in worker.stops):
         return "frozen"
     if worker.must_finish:
         return None

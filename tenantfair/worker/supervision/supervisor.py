@@ -22,16 +22,7 @@ from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
 
 from tenantfair.telemetry.logs import EventLog
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNDRAINED, EXIT_UNFIT
-from tenantfair.worker.supervision.children import (
-    CHECK_SECONDS,
-    DUMP_SIGNAL,
-    Child,
-    Death,
-    Report,
-    Settle,
-    Work,
-    reap,
-)
+from tenantfair.worker.supervision.children import DUMP_SIGNAL, Child, Death, Report, Settle, Work, reap
 from tenantfair.worker.supervision.endings import Ending, Exit, ending_of
 from tenantfair.worker.system.commands import without_project
 from tenantfair.worker.system.lease_table import IS_SETTLED, SETTLING_SECONDS, STARTS
@@ -53,6 +44,7 @@ if TYPE_CHECKING:  # the supervisor runs without Django
 log = EventLog(logging.getLogger("tenantfair.worker"))
 
 LONGEST_WORKER_ID: Final = 63
+_CHECK_SECONDS: Final = 0.1
 _TOUCH_SECONDS: Final = 1.0
 # How long a report stays valid. This covers the start of a successor.
 _VALID_SECONDS: Final = 5.0
@@ -172,7 +164,7 @@ class Supervisor:
                 release_signals(*self._forwarded)
             self._serve_metrics(stack)
             while self._check():
-                self._requests.wait(CHECK_SECONDS)
+                self._requests.wait(_CHECK_SECONDS)
                 if owns_process or os.getpid() == 1:
                     reap(self._children())
         by_severity = (EXIT_UNFIT, EXIT_FORCED, EXIT_UNDRAINED)

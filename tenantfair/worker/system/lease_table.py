@@ -9,6 +9,7 @@ from __future__ import annotations
 import mmap
 import os
 import struct
+import sys
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -21,6 +22,8 @@ _ROW: Final = struct.Struct("=16s16sdq")
 RENEWED_AT, ALIVE_AT, LOST_AT, STARTS, IS_SETTLED, _ROWS = range(0, 6 * _NUMBER.size, _NUMBER.size)
 # In place of a deadline: the lease has not had a thread; its task has ended or runs in another process.
 UNSTARTED, ABSENT = -1.0, 0.0
+# In place of a deadline: the worker knows that the lease is lost, and is stopping its task.
+KNOWN_LOST: Final = sys.float_info.max
 # A worker gives five signs of life a second. It is frozen after this long without one.
 FROZEN_SECONDS: Final = 1.5
 # For loading the project and settling a dead worker's runs. After that, the leases are left to expire.

@@ -21,6 +21,7 @@ from tenantfair.worker.system.lease_table import (
     ALIVE_AT,
     FROZEN_SECONDS,
     IS_SETTLED,
+    KNOWN_LOST,
     LOST_AT,
     RENEWED_AT,
     SETTLING_SECONDS,
@@ -135,7 +136,8 @@ class _Watch:
             # The command was killed. Its worker cannot notice that, and would keep its leases for ever.
             os.killpg(self._worker, signal.SIGKILL)
         elif not self._table[LOST_AT]:
-            held = self._query(self._given["held_sql"], running := self._table.running())
+            running = [row for row in self._table.running() if row.deadline != KNOWN_LOST]
+            held = self._query(self._given["held_sql"], running)
             if held is not None and len(held) < len(running):
                 self._table[LOST_AT] = time.monotonic()
 

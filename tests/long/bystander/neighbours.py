@@ -21,6 +21,7 @@ from tenantfair.runs.upkeep.expiring import expire_in_batches
 from tests.long.bystander.tasks import (
     LARGEST,
     addressed,
+    call_c,
     debounced,
     misbehave,
     overrun,
@@ -113,6 +114,36 @@ def cancels_and_resubmits(scene):
 def times_out(scene):
     flood(scene.size, overrun)
     scene.until(lambda: any(line["child"] for line in scene.starts(NEIGHBOUR)), "it is isolated")
+
+
+def _blocks_beside_a_c_call(scene, seconds, *, timeout=None, then=lambda: None):
+    """Let three tasks block until they are stuck. Then a run of the bystander keeps the GIL beside them."""
+    gate = scene.gate()
+    # Both tenants are above their share, so these runs are in the process that lends threads.
+    scene.send(1, work, str(gate), tenant=BYSTANDER)
+    scene.until_starts(2, BYSTANDER)
+    scene.send(1, call_c, str(gate), seconds, tenant=BYSTANDER)
+    scene.until_starts(3, BYSTANDER)
+    scene.send(3, work, scene.never, timeout=timeout)
+    scene.until_starts(3)
+    then()
+    if scene.is_pool:
+        scene.until(lambda: len(scene.ledger.events("end")) >= 3, "they are interrupted")
+    else:
+        scene.until(lambda: scene.worker.said().count("does not stop") >= 3, "they are stuck")
+    flood(1, work, run_after="1d")
+    gate.open()
+
+
+@row
+def is_stuck_past_its_limit_while_the_bystander_makes_a_c_call(scene):
+    _blocks_beside_a_c_call(scene, 3, timeout=1)
+
+
+@row(keys={"CANCEL_GRACE": 1})
+def is_cancelled_while_it_blocks(scene):
+    # Longer than a frozen worker gets to stop the task of a lost run.
+    _blocks_beside_a_c_call(scene, 7, then=lambda: scene.cancel(of(NEIGHBOUR)))
 
 
 @row

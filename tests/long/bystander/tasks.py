@@ -1,6 +1,7 @@
 """The tasks of the bystander and of its neighbour."""
 
 import asyncio
+import ctypes
 import os
 import signal
 import threading
@@ -46,6 +47,14 @@ def work(context, gate=None, ballast=None):
         User.objects.exists()
         if gate:
             pass_gate(gate)
+
+
+@task(takes_context=True, retry_limit=0)
+def call_c(context, gate, seconds):
+    """Wait at the gate, and then keep the GIL in a C call."""
+    with ledger.execution(context):
+        pass_gate(gate)
+        ctypes.PyDLL(None).sleep(seconds)
 
 
 @task(takes_context=True)

@@ -14,6 +14,7 @@ from tests.long.mutants.catalog import (
     queue_limits,
     runs,
     serial_keys,
+    supervision,
     turns,
     worker,
 )
@@ -36,6 +37,7 @@ MUTANTS = tuple(
         leases,
         moving,
         worker,
+        supervision,
     )
     for mutant in area.MUTANTS
 )

@@ -6,8 +6,8 @@ import math
 import threading
 import time
 from dataclasses import replace
-from functools import partial
 from datetime import UTC, datetime
+from functools import partial
 from typing import Final
 
 from django.db import Error, InterfaceError, OperationalError

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 def stopped_clock(monkeypatch):
     policy_in_force()
     for module in (dispatcher, heartbeat, maintenance, reporter):
-        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: 0.0))
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: 0.0, time=lambda: 0.0))
 
 
 def stepped(service):

@@ -15,7 +15,7 @@ from uuid import UUID
 
 from asgiref.sync import sync_to_async
 from django.db import connections
-from django.db.models import QuerySet
+from django.db.models import Q, QuerySet
 
 from tenantfair import databases
 from tenantfair.claim.records import Lease
@@ -239,8 +239,9 @@ def _stuck(own: Lease, holders: QuerySet[Run], held_back: QuerySet[Run]) -> int:
 def _read(wanted: UUID, alias: str, scope_key: str | None) -> Status:
     """Return the status on one database, or raise what `databases.search()` expects."""
     database = databases.get(alias)
-    found = _find_run(database, wanted) or _find_batch(database, wanted)
-    if found is None or scope_key not in {None, found.scope_key}:
+    owned = Q() if scope_key is None else Q(scope_key=scope_key)
+    found = _find_run(database, wanted, owned) or _find_batch(database, wanted, owned)
+    if found is None:
         raise RunNotFound(wanted)
     if found.is_moving:
         raise databases.InTransit(wanted, found.status)
@@ -249,31 +250,30 @@ def _read(wanted: UUID, alias: str, scope_key: str | None) -> Status:
 
 class _Found(NamedTuple):
     status: Status
-    scope_key: str
     is_moving: bool
 
 
-def _find_run(database: Database, run_id: UUID) -> _Found | None:
-    columns = ("scope_key", "claim_token", "moving_to", STATE_EXPRESSION, AWAITED_EXPRESSION)
+def _find_run(database: Database, run_id: UUID, owned: Q) -> _Found | None:
+    columns = ("claim_token", "moving_to", STATE_EXPRESSION, AWAITED_EXPRESSION)
     row = (
         Run.objects.using(database.alias)
-        .filter(run_id=run_id)
+        .filter(owned, run_id=run_id)
         .values_list(*columns, progress.last_report())
         .first()
     )
     if row is None:
         return None
-    scope_key, claim_token, moving_to, state, awaited, report = row
+    claim_token, moving_to, state, awaited, report = row
     # A task sees its own report at once. In `testing.drain()`, no worker stores it.
     if (meter := progress.current_meter()) and meter.latest and meter.claim_token == claim_token:
         report = {"done": meter.latest.done, "total": meter.latest.total, "message": meter.latest.message}
     found = Status(id=run_id, state=state, waits_for=awaited, **report or {})
-    return _Found(found, scope_key, moving_to is not None)
+    return _Found(found, moving_to is not None)
 
 
-def _find_batch(database: Database, batch_id: UUID) -> _Found | None:
+def _find_batch(database: Database, batch_id: UUID, owned: Q) -> _Found | None:
     try:
-        batch, is_moving = read_batch(database, batch_id), False
+        batch, is_moving = read_batch(database, batch_id, owned), False
     except databases.InTransit as error:
         if error.copy is None:
             return None  # the source answers until the batch has arrived
@@ -281,4 +281,4 @@ def _find_batch(database: Database, batch_id: UUID) -> _Found | None:
     except BatchNotFound:
         return None
     found = Status(id=batch_id, state=batch.state, done=batch.total - batch.unfinished, total=batch.total)
-    return _Found(found, batch.tenant_id or TENANTLESS_SCOPE, is_moving)
+    return _Found(found, is_moving)

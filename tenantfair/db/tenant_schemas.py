@@ -42,10 +42,14 @@ class _Unnamed(str):
         callers = traceback.walk_stack(inspect.currentframe())
         if not any(frame.f_globals.get("__name__") == "logging" for frame, _ in callers):
             self.refuse()
-        return super().__str__()
+        return str.__str__(self)
 
     def __format__(self, spec: str) -> str:
         return format(str(self), spec)
+
+    def __reduce__(self) -> tuple[type[str], tuple[str]]:
+        # A log record may be pickled for a process that does not have this package.
+        return str, (str.__str__(self),)
 
 
 def public_schema() -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from importlib import import_module
 
@@ -74,3 +75,19 @@ def stored_paths(name: str) -> set[str]:
         with suppress(UnknownTask):
             paths |= {path, find_task(path).module_path}
     return paths
+
+
+def present_path(path: str) -> str:
+    """Return the path that new runs of the task at `path` get. It differs once the task has been moved."""
+    with suppress(UnknownTask):
+        if not frameworks.is_foreign(path):
+            return str(find_task(path).module_path)
+    return path
+
+
+def paths_of(path: str, stored: Iterable[str]) -> set[str]:
+    """Return `path`, its task's present path, and those of `stored` that import the same task."""
+    if frameworks.is_foreign(path):  # such a task is found by its name alone
+        return {path}
+    present = present_path(path)
+    return {path, present, *(each for each in stored if present_path(each) == present)}

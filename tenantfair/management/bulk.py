@@ -16,6 +16,7 @@ from django.core.management.base import CommandError, CommandParser
 from tqdm import tqdm
 
 from tenantfair import databases
+from tenantfair.core.task_paths import paths_of
 from tenantfair.core.values import queue_problem
 from tenantfair.management import selected
 from tenantfair.management.base import (
@@ -188,7 +189,7 @@ class BulkCommand(ConfirmedCommand):
         if isinstance(name := filters["task"], str) and name:
             tasks = {task for task, _ in census}
             filters["task"] = selected.resolve_task(name, tasks)
-            if filters["task"] not in tasks:
+            if tasks.isdisjoint(paths_of(filters["task"], tasks)):
                 self.warn(selected.task_hint(name, tasks))
         elif name is not None:  # A `Task` from `call_command()`, whose backend may select a database.
             return

@@ -10,7 +10,7 @@ from typing import Any, Final, get_args
 from django.core.management.base import CommandError
 
 from tenantfair.core.display import printable, quoted
-from tenantfair.core.task_paths import task_paths
+from tenantfair.core.task_paths import paths_of, present_path, task_paths
 from tenantfair.management.base import EXIT_USAGE
 from tenantfair.management.output import counted
 from tenantfair.runs.reading.searching import short_name
@@ -25,10 +25,12 @@ Census = Counter[tuple[str, str]]
 def resolve_task(name: str, tasks: Collection[str]) -> str:
     """Return the one of `tasks` that has this path, name or short name, or else `name` itself.
 
-    Raises `CommandError` if a short name fits several.
+    A short name gives the present path of a task that has been moved or renamed.
+    Raises `CommandError` if it fits several tasks.
     """
     whole = [path for path in task_paths(name) if path in tasks][:1]
-    fitting = whole or sorted(path for path in tasks if short_name(path) == name)
+    present = {path: present_path(path) for path in (() if whole else tasks)}
+    fitting = whole or sorted({new for old, new in present.items() if name in map(short_name, (old, new))})
     if len(fitting) > 1:
         message = f"--task {quoted(name)} fits several tasks; name one of {_listed(fitting)}"
         raise CommandError(message, returncode=EXIT_USAGE)
@@ -49,8 +51,10 @@ def describe(census: Census, filters: Mapping[str, Any], spared: int) -> list[st
     """Return the lines that say how many runs are selected, in which states and of which tasks."""
     words: Counter[str] = Counter()
     tasks: Counter[str] = Counter()
+    stored = {task for task, _ in census}
+    chosen = stored if filters["task"] is None else paths_of(filters["task"], stored)
     for (task, word), number in census.items():
-        if filters["task"] in {None, task}:
+        if task in chosen:
             words[word] += number
             tasks[task] += number
     lines = []

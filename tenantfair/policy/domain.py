@@ -14,13 +14,14 @@ from django.db import Error, models, transaction
 from django.db.models import Case, F, When
 from django.db.models.functions import Coalesce, Now
 
-from tenantfair import audit, databases
+from tenantfair import audit, databases, frameworks
 from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import get_settings
 from tenantfair.conf.values import LEAVE_FIFO, LeaseRecovery, Share
-from tenantfair.core.task_paths import stored_paths, task_paths
+from tenantfair.core.task_paths import paths_of, stored_paths, task_paths
 from tenantfair.db import Database, wakeups
-from tenantfair.db.transactions import all_kept_usable
+from tenantfair.db.plans import index_scans_only
+from tenantfair.db.transactions import all_kept_usable, has_broken_transaction
 from tenantfair.exceptions import (
     InactiveEngine,
     InvalidOption,
@@ -220,11 +221,40 @@ def pause_task(
 ) -> DefaultPolicy:
     """Start no more runs of this task, or of the task with this path or name, and return the policy.
 
-    Its runs keep their order and delay no others. Raises the errors of `pause_queue()`.
+    Its runs keep their order and delay no others. Those under a former path of the task are paused too.
+    Raises the errors of `pause_queue()`.
     """
+    return pause_paths(paths_to_pause(task, using), expected_version=expected_version, using=using)
+
+
+def paths_to_pause(task: AnyTask | str, using: str | None) -> set[str]:
+    """Return all paths of a task. This reads the unfinished runs, so call it before locking the policy."""
     path = _task_path(task)
     # An unknown path is paused as it is, because workers may have other code.
-    paths = stored_paths(path) or {path}
+    if not (paths := stored_paths(path)):
+        return {path}
+    if path in paths and not frameworks.is_foreign(path):
+        paths |= paths_of(
+            path, {each for alias in databases.aliases(using) for each in _pending_paths(alias)}
+        )
+    return paths
+
+
+def _pending_paths(alias: str) -> list[str]:
+    try:
+        with index_scans_only(alias):
+            return [path for (path,) in Database(alias).rows("pending_task_paths")]
+    except Error as error:
+        if has_broken_transaction(error):
+            raise
+        # A pause must work in an emergency, and for a role that may not read runs.
+        return []
+
+
+def pause_paths(
+    paths: set[str], *, expected_version: int | None = None, using: str | None = None
+) -> DefaultPolicy:
+    """Pause the result of `paths_to_pause()`, and return the policy."""
     written = edit_policy(
         lambda row: {"paused_tasks": sorted({*row.paused_tasks, *paths})}, expected_version, using
     )

@@ -245,6 +245,14 @@ def ids_in_states(runs: QuerySet[Run], states: Collection[State]) -> list[int]:
         return sorted(set(first.union(*others, all=True) if others else first))
 
 
+def task_paths_in_states(runs: QuerySet[Run], states: Collection[State]) -> set[str]:
+    """Return the task paths of those of `runs` that are in the indexes of `states`, in one statement."""
+    matching = runs.order_by().values_list("task_path", flat=True).distinct()
+    first, *others = (matching.filter(index) for index in indexes_of(states))
+    with plans.index_scans_only(runs.db):
+        return set(first.union(*others, all=True) if others else first)
+
+
 @dataclass(frozen=True, slots=True)
 class Transition:
     """An operator's change of state: it writes `columns` to a run that is in one of `states`."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
@@ -31,7 +31,7 @@ from tenantfair.admin.base.markup import STATE_LABELS, TENANTLESS_LABEL, exact_t
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.core.display import printable
 from tenantfair.models import Partition, Run
-from tenantfair.runs.reading.searching import ERROR_CLASS, has_words, is_short, is_task
+from tenantfair.runs.reading.searching import ERROR_CLASS, has_words, is_short, is_task, paths_named
 from tenantfair.runs.states import IS_CLAIMED, IS_TIMED_WAIT, SLICES, is_in, is_named, states_named
 
 STATE: Final = "state"
@@ -96,6 +96,8 @@ class RunFilters:
     run_id: UUID | None = None
     in_payload: bool = False
     tenants_found: tuple[str, ...] = ()
+    # The stored paths of `task`, which include its former ones. `among()` sets them.
+    paths_found: tuple[str, ...] = ()
 
     @classmethod
     def parse(cls, query: QueryDict, *, now: datetime | None = None) -> Self:
@@ -134,12 +136,16 @@ class RunFilters:
         found = tuple(names.search(typed_tenant(self.search)))
         return replace(self, in_payload=in_payload and bool(self.search), tenants_found=found)
 
+    def among(self, stored: Iterable[str]) -> Self:
+        """Return filters whose task also selects its former paths, if `stored` has any."""
+        return replace(self, paths_found=tuple(sorted(paths_named(self.task, stored)))) if self.task else self
+
     def conditions(self) -> dict[str, Q]:
         """Return the condition of each filter that is set, by its parameter."""
         conditions = {
             STATE: self.state and _is_shown_as(self.state),
             SCOPE: self.scope_key is not None and Q(scope_key=self.scope_key),
-            TASK: self.task and is_task(self.task),
+            TASK: self.task and is_task(self.task) | Q(task_path__in=self.paths_found),
             QUEUE: self.queue and Q(queue_name=self.queue),
             ERROR: self.error and _is_error(self.error),
             WORKER: self.worker and Q(claimed_by=self.worker),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from operator import attrgetter
 from typing import Any, Final, cast
 
 from django.db.models import BooleanField, ExpressionWrapper, F, Q, QuerySet, Value
@@ -37,12 +38,19 @@ from tenantfair.admin.runs.filters import (
 )
 from tenantfair.admin.runs.matching import bulk_tools
 from tenantfair.core.task_paths import task_paths
+from tenantfair.db import Database
 from tenantfair.db.plans import OneOf, index_scans_only, without_sorts
 from tenantfair.models import Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, TASK_PREFIX, TASK_PREFIX_LENGTH
 from tenantfair.monitoring import Count
 from tenantfair.monitoring.figures import LIVE_ROWS
-from tenantfair.runs.reading.searching import ERROR_CLASS, HAS_LARGE_ARGUMENTS, TRACEBACK, is_short
+from tenantfair.runs.reading.searching import (
+    ERROR_CLASS,
+    HAS_LARGE_ARGUMENTS,
+    TRACEBACK,
+    is_short,
+    paths_named,
+)
 from tenantfair.runs.states import SLICES, State
 from tenantfair.runs.successors import serial_keys
 
@@ -118,6 +126,8 @@ class Selection:
 
 
 def select(queryset: QuerySet[Run], filters: RunFilters) -> Selection:
+    if filters.run_id:
+        filters = filters.among(queryset.filter(run_id=filters.run_id).values_list("task_path", flat=True))
     conditions = filters.conditions()
     if not conditions or filters.run_id:
         return Selection(rows=queryset.filter(*conditions.values()), continues_by="id")
@@ -159,8 +169,10 @@ def _behind_flood(queryset: QuerySet[Run], filters: RunFilters) -> list[QuerySet
     """Return the due runs from the first that workers have found of the task or queue, or else the newest."""
     due = _source(queryset, "queued", filters)
     groups = surveyed_due("task_path" if filters.task else "queue_name", queryset.db)
-    names = task_paths(filters.task) if filters.task else [filters.queue]
-    if first := next((groups[name] for name in names if name in groups), None):
+    names = paths_named(filters.task, groups) if filters.task else {filters.queue} & groups.keys()
+    if first := min(
+        (groups[name] for name in names), key=attrgetter("first_due_at", "first_id"), default=None
+    ):
         at = first.first_due_at
         return [due.filter(wake_at=at, pk__gte=first.first_id), due.filter(wake_at__gt=at)]
     return [due.reverse()]
@@ -189,7 +201,10 @@ def _source(queryset: QuerySet[Run], state: str, filters: RunFilters) -> QuerySe
 
 def _failures(queryset: QuerySet[Run], filters: RunFilters) -> list[QuerySet[Run]]:
     """Return the sources of failed runs. The index by task can find only a whole path."""
-    paths = [""] if is_short(filters.task) or filters.scope_key is not None else task_paths(filters.task)
+    paths = [""]
+    if not is_short(filters.task) and filters.scope_key is None:
+        failing = [path for (path,) in Database(queryset.db).rows("failed_task_paths", {"tasks": WINDOW})]
+        paths = sorted({*task_paths(filters.task), *paths_named(filters.task, failing)})
     return [failed_runs(queryset, replace(filters, task=path)) for path in paths]
 
 
@@ -219,10 +234,12 @@ def _scan(
     if filters.serial_key and filters.scope_key is not None:
         sources = [*sources, serial_keys.in_order(queryset, filters.scope_key, filters.serial_key)]
     # A condition in WHERE would read on until enough rows match, so it is selected as a column.
-    matches = ExpressionWrapper(Q(*filters.conditions().values()), BooleanField())
-    but_search = (condition for name, condition in filters.conditions().items() if name != SEARCH)
+    # The task is compared below, once the entries have shown which former paths it has.
+    conditions = replace(filters, task="").conditions()
+    matches = ExpressionWrapper(Q(*conditions.values()), BooleanField()) if conditions else Value(True)
+    but_search = (condition for name, condition in conditions.items() if name != SEARCH)
     skips = Q(HAS_LARGE_ARGUMENTS, *but_search) if filters.in_payload else Value(False)
-    columns = (matches, ExpressionWrapper(skips, BooleanField()), order.expression)
+    columns = (matches, ExpressionWrapper(skips, BooleanField()), order.expression, "task_path")
     first, *others = (
         rows.values_list("pk", Value(number), *columns)[: window + 1] for number, rows in enumerate(sources)
     )
@@ -233,10 +250,13 @@ def _scan(
     # PostgreSQL expects few failures after a burst of them, and in any period. It would sort them all.
     with without_sorts(queryset.db):
         entries = list(first.union(*others, all=True) if others else first)
-    for pk, number, is_match, is_large, key in entries:
+    paths = {path for _pk, _number, fits, is_large, _key, path in entries if fits or is_large}
+    paths = paths_named(filters.task, paths) if filters.task else paths
+    for pk, number, fits, is_large, key, path in entries:
+        is_match = fits and path in paths
         seen[number] += 1
         has_misses |= not is_match
-        if is_large and not is_match:
+        if is_large and not is_match and path in paths:
             unsearched.add(pk)
         if is_match and seen[number] <= window:
             sort_keys[pk] = (key is None, key, pk)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, Final
 from uuid import UUID
@@ -129,6 +129,9 @@ def act_on_matching(page: RunActionsMixin[Run], action: RunAction, request: Http
         return page.redirect_with(request, text, messages.ERROR)
 
     filters = filters.searching(visible, in_payload=page.has_payload_permission(request))
+    if filters.task:
+        others = _confirmed_runs(visible, replace(filters, task=""), progress.asked_at).using(current_alias())
+        filters = filters.among(states.task_paths_in_states(others, action.transition.states))
     matching = _confirmed_runs(visible, filters, progress.asked_at).exclude(task_path__in=action.held_tasks())
     allowed = not_spared(action.transition, names_task=bool(filters.task))
     matching, spared = matching.filter(allowed), matching.exclude(allowed)

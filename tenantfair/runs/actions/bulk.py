@@ -24,6 +24,7 @@ from tenantfair.compat import AnyTask, Task
 from tenantfair.conf import get_settings
 from tenantfair.core import values
 from tenantfair.core.task_options import UniqueKey
+from tenantfair.core.task_paths import present_path
 from tenantfair.core.values import stored_key
 from tenantfair.db import Database, plans, wakeups
 from tenantfair.exceptions import InvalidTenant
@@ -90,6 +91,7 @@ def cancel_many(
     """Cancel the unfinished runs that match all the given filters, as `cancel()` does.
 
     None means no filter, and at least one filter is required. `before` is a time of enqueuing, or an age.
+    `task` also selects the runs under each former path that still imports the task.
     Only the runs that match at the start are changed, and those that take over their `unique_key`. Each batch
     is a transaction of its own, unless the caller has one open. `progress` gets the result so far at the
     start and after each batch.
@@ -176,7 +178,8 @@ def _change_matching(
 
         so_far[alias] = _cancel_by_key(change, runs, note)
         key = stored_key(filters["unique_key"], "unique_key")
-        replacing.note_cancel(database, (key, chosen.scope_key, described.get("task")), repeat)
+        path = present_path(described["task"]) if "task" in described else None
+        replacing.note_cancel(database, (key, chosen.scope_key, path), repeat)
 
     with audit.acting_as_given(actor):
         databases.on_these(change_on, aliases)

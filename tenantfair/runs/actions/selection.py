@@ -13,9 +13,10 @@ from typing import Any, get_args
 from django.db import Error
 from django.db.models import Count, Q, QuerySet
 
-from tenantfair import databases
+from tenantfair import databases, frameworks
 from tenantfair.compat import Task
 from tenantfair.core import values
+from tenantfair.core.task_paths import paths_of
 from tenantfair.core.values import stored_key
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import InvalidRun
@@ -34,6 +35,7 @@ from tenantfair.runs.states import (
     is_in,
     is_named,
     states_named,
+    task_paths_in_states,
 )
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, validate_tenant
 
@@ -52,7 +54,11 @@ class Selection:
         """Return the matching runs of one database, and the filters with an age converted to a time."""
         runs, filters = self._of_any_task(database)
         runs = runs.filter(self._not_spared())
-        return runs.filter(task_path=filters["task"]) if "task" in filters else runs, filters
+        if path := filters.get("task"):
+            # Runs keep the path that their task had when they were enqueued.
+            stored = () if frameworks.is_foreign(path) else task_paths_in_states(runs, self.transition.states)
+            runs = runs.filter(task_path__in=sorted(paths_of(path, stored)))
+        return runs, filters
 
     def census(self, database: Database) -> Counter[tuple[str, str]]:
         """Count the runs that match all filters but the task, by task and `Word`."""

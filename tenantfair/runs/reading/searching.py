@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 from uuid import UUID
 
@@ -14,7 +14,7 @@ from django.db.models.functions import Cast, Collate, Right
 from django.db.models.lookups import Exact, GreaterThan
 
 from tenantfair import frameworks
-from tenantfair.core.task_paths import task_paths
+from tenantfair.core.task_paths import present_path, task_paths
 from tenantfair.db import Database, plans
 from tenantfair.models import Batch, Run
 from tenantfair.runs.states import SLICES, UNFINISHED, ids_in_states
@@ -79,6 +79,19 @@ def is_task(name: str) -> Q:
     """Return the condition that a run's task has this path, name or short name."""
     whole = Q(task_path__in=task_paths(name))
     return whole | Q(task_path__endswith=f".{name}") if is_short(name) else whole
+
+
+def paths_named(name: str, stored: Iterable[str]) -> set[str]:
+    """Return those of `stored` that `is_task(name)` selects, as they are or by their task's present path.
+
+    It never imports `name`, which anybody with a right to see runs can type.
+    """
+    whole = task_paths(name)
+
+    def fits(path: str) -> bool:
+        return path in whole or (is_short(name) and path.endswith(f".{name}"))
+
+    return {path for path in set(stored) if fits(path) or fits(present_path(path))}
 
 
 def has_words(text: str, *, in_payload: bool) -> Q:

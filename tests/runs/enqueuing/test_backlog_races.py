@@ -150,6 +150,11 @@ def test_overlapping_debounced_enqueues_of_one_key_each_need_room_until_they_are
     assert (Run.objects.filter(finished_at=None).count(), room()) == (1, quota - 1)
 
 
+def large_quota():
+    """Return a quota under which marks of four runs are too small to matter until half of it is used."""
+    return 8 * int(Database("default").raw("SHOW max_connections")[0][0])
+
+
 def reads_the_lock_table(enqueue):
     """Return whether an enqueue queries `pg_locks`, whose own lock then lasts until the rollback."""
     query = "SELECT FROM pg_locks WHERE relation = 'pg_locks'::regclass AND pid = %s"
@@ -164,8 +169,7 @@ def reads_the_lock_table(enqueue):
 @every_way
 @pytest.mark.parametrize("is_small", [True, False])
 def test_the_lock_table_is_read_only_beside_a_mark_for_the_same_tenant(settings, enqueue, is_small):
-    # Under the large quota, the marks are too small to matter until half of it is used.
-    quota = 20 if is_small else 8 * int(Database("default").raw("SHOW max_connections")[0][0])
+    quota = 20 if is_small else large_quota()
     default_quota(settings, quota)
     runs.enqueue_many(many(quota // 2 + 1))
     reads = partial(elsewhere, partial(reads_the_lock_table, enqueue))
@@ -178,12 +182,12 @@ def test_the_lock_table_is_read_only_beside_a_mark_for_the_same_tenant(settings,
     assert not reads()
 
 
-def test_a_first_mark_of_several_runs_is_seen(settings):
-    default_quota(settings, 5)
+def test_a_first_mark_of_several_runs_is_seen_under_a_large_quota(settings):
+    default_quota(settings, quota := large_quota())
 
     with transaction.atomic():
         runs.enqueue_many(many(3))
-        assert elsewhere(room) == 2
+        assert [elsewhere(partial(fits, quota - 3 + more)) for more in (0, 1)] == [True, False]
 
 
 @every_way

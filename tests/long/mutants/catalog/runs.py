@@ -179,4 +179,50 @@ MUTANTS = (
         SqlFunction("tenantfair_absorb", "given.debounce_key IS NOT NULL OR", "false OR"),
         "runs/enqueuing/test_debounce.py::test_enqueues_during_the_call_wait_as_one_record_and_give_one_more_call[Completed]",
     ),
+    Mutant(
+        "prune-for-one-tenant",
+        "While a tenant is current, prune() does not delete the runs of all.",
+        PythonFunction("tenantfair.runs.upkeep.pruning.prune", "scope_of(tenant_id) is not None", "False"),
+        "runs/upkeep/test_pruning.py::test_while_a_tenant_is_current_it_prunes_only_when_told_to_cover_all",
+    ),
+    Mutant(
+        "unnamed-thread-key",
+        "A thread that has named no schema gets no cache key.",
+        PythonFunction("tenantfair.db.tenant_schemas._Unnamed.__str__", "self.refuse()", "pass"),
+        "db/test_tenant_schemas.py::test_the_name_of_no_schema_becomes_no_key_and_no_path[percent]",
+    ),
+    Mutant(
+        "sign-up-rolled-back",
+        "A sign-up that is rolled back leaves no row on one of many databases.",
+        PythonFunction(
+            "tenantfair.policy.new_tenants.create_apart", "is_one_of_many(database.alias)", "False"
+        ),
+        "policy/test_new_tenants.py::test_a_sign_up_that_is_rolled_back_does_not_choose_the_database[options]",
+    ),
+    Mutant(
+        "handovers-need-columns",
+        "Only a role that may read the runs' serial keys sees those of the handovers.",
+        SqlFunction("tenantfair_handovers", "tenantfair_caller_reads('serial_key'::text)", "true"),
+        "sql/test_owner_rights.py::test_a_role_sees_tenants_and_serial_keys_only_if_it_may_read_those_columns[scope_key]",
+    ),
+    Mutant(
+        "former-task-path",
+        "A selection by task finds the runs under a former path.",
+        PythonFunction("tenantfair.core.task_paths.paths_of", "present_path(each) == present", "False"),
+        "test_renamed_tasks.py::test_a_reminder_under_the_former_path_is_replaced_by_its_key",
+    ),
+    Mutant(
+        "quota-debounced",
+        "Debounced runs of open transactions count in a quota.",
+        PythonFunction(
+            "tenantfair.runs.enqueuing.unique_keys._insert_all", "mark(database, new,", "mark(database, [],"
+        ),
+        "runs/enqueuing/test_backlog_races.py::test_an_open_transaction_holds_room_until_it_rolls_back[debounced]",
+    ),
+    Mutant(
+        "quota-small-mark",
+        "A small mark of several runs shows that the tenant has marks.",
+        SqlFunction("tenantfair_mark_backlog", "WHEN v_mark > 1 THEN", "WHEN false THEN"),
+        "runs/enqueuing/test_backlog_races.py::test_a_first_mark_of_several_runs_is_seen_under_a_large_quota",
+    ),
 )

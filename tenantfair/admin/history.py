@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import datetime
 from typing import Any, ClassVar, Final
 from urllib.parse import urlencode
 
@@ -25,12 +26,13 @@ from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import shown_tenant
 from tenantfair.admin.base.markup import exact_time
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin
+from tenantfair.admin.base.pauses import pause_text
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.conf.values import MAX_CAP
 from tenantfair.core.display import printable
 from tenantfair.core.task_paths import task_paths
 from tenantfair.models import AuditEntry, Partition, Policy
-from tenantfair.policy import UNLIMITED
+from tenantfair.policy import UNLIMITED, queue_pauses
 
 ON_TENANT_PAGE: Final = 10
 
@@ -66,6 +68,7 @@ _NAMING: Final = (
     "queue_rates",
     "queue_limits",
     "queue_pause_ends",
+    "queue_pauses",
 )
 # Counts that say nothing while they are zero, and keys that only the code needs.
 _UNLESS_ZERO: Final = ("locked", "key_taken")
@@ -73,6 +76,7 @@ _INTERNAL: Final = ("rate_micros", "part_of", "last_id")
 # The words for keys that are no field, or whose field has an internal name.
 _LABELS: Final = {
     "reason": gettext_lazy("reason"),
+    "queue_pauses": gettext_lazy("pauses in queues"),
     "key_taken": gettext_lazy("left alone for their unique key"),
     "admission_mode": gettext_lazy("order of starts"),
     "reaper_enabled": gettext_lazy("reaping allowed"),
@@ -217,7 +221,19 @@ def _shown(values: dict[str, Any]) -> list[str]:
 
 
 def _change(entry: AuditEntry, name: str) -> str:
+    if name == "queue_pauses":
+        return _queue_pauses(entry.before.get(name) or {}, entry.after.get(name) or {}, entry.at)
     return " → ".join(_value(name, side[name]) for side in (entry.before, entry.after) if name in side)
+
+
+def _queue_pauses(before: queue_pauses.Stored, after: queue_pauses.Stored, at: datetime) -> str:
+    """Return what has become of a tenant's pauses in those queues in which they have changed."""
+    changed = sorted(queue for queue in {*before, *after} if before.get(queue) != after.get(queue))
+    sides = [queue_pauses.in_force(side, at) for side in (before, after)]
+    return ", ".join(
+        f"{printable(queue)} {' → '.join(pause_text(queue in ends, ends.get(queue)) for ends in sides)}"
+        for queue in changed
+    )
 
 
 def _value(name: str, value: object) -> str:

@@ -88,7 +88,7 @@ KINDS: Final = {
     ),
     "partition_shape": Kind(
         Severity.GRAVE,
-        "A tenant has an invalid cap, weight, rate, burst, parent, backlog quota, queue cap or version.",
+        "A tenant has an invalid cap, weight, rate, burst, parent, backlog quota, queue option or version.",
         "Set the value again with `tenantfair.policy`, and restore the constraint if it is missing.",
     ),
     "identity_behind": Kind(

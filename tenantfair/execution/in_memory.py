@@ -27,7 +27,7 @@ from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.results import change, from_lease, task_errors
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Outcome, Retry, Snoozed, Waiting, Yielded
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
-from tenantfair.runs.outcomes import outcome_name
+from tenantfair.runs.outcomes import LONGEST_HOLD, outcome_name
 from tenantfair.runs.reading.owners import Owner, scope_of
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, callbacks_of_run
 
@@ -164,6 +164,9 @@ def _store(run: _Run, outcome: Outcome) -> bool:
     match outcome:
         case Completed(result=value):
             change(result, status=TaskResultStatus.SUCCESSFUL, _return_value=value)
+        case Retry(error=error, is_free=True):
+            # The wait is skipped. It counts as the longest, so that a run that is always refused soon ends.
+            lease = lease._replace(started_at=lease.started_at - LONGEST_HOLD, errors=[*lease.errors, error])
         case Failed(error=error) | Retry(error=error):
             lease = lease._replace(failures=lease.failures + 1, errors=[*lease.errors, error])
         case Abandoned(reason=reason, error_class=error_class):
@@ -181,7 +184,7 @@ def _store(run: _Run, outcome: Outcome) -> bool:
         change(result, status=TaskResultStatus.FAILED)
     change(
         result,
-        started_at=lease.started_at,
+        started_at=result.started_at or run.lease.enqueued_at,
         last_attempted_at=lease.claimed_at,
         finished_at=timezone.now() if result.is_finished else None,
         errors=task_errors(lease.errors),

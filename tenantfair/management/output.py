@@ -17,7 +17,7 @@ from tenantfair.policy.options import SCHEDULING, UNLIMITED, UNLIMITED_TEXT, Opt
 
 # The pause comes before the rarer options.
 _COLUMNS: Final = sorted(SCHEDULING, key=lambda option: option.kind in {"quota", "queues", "queue_rates"})
-OPTION_HEADER: Final = tuple(option.name.upper().replace("_", " ") for option in _COLUMNS)
+OPTION_HEADER: Final = (*(option.name.upper().replace("_", " ") for option in _COLUMNS), "QUEUE PAUSES")
 _ABOUT_TENANTS: Final = ("TENANT", "SOURCE", "MODE", "SCAN BUDGET")
 
 
@@ -85,7 +85,13 @@ def option_cells(
             for queue, value in sorted({**getattr(options, name), **unused}.items())
         )
         cells[name] = ", ".join(texts) or None
-    return list(cells.values())
+    return [*cells.values(), ", ".join(_queue_pause(options, each) for each in options.queue_pauses) or None]
+
+
+def _queue_pause(options: TenantOptions | Inspection, queue: str) -> str:
+    end = options.queue_pauses[queue]
+    until = "" if end is None else f" until {end.isoformat(timespec='seconds')}"
+    return f"{printable(queue)}{until}{' (hold)' if queue in options.held_queues else ''}"
 
 
 def _queue_value(value: int | Mapping[str, Any]) -> str:

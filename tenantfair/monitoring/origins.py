@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
+from tenantfair.policy import queue_pauses
 
 # The action of the entry that follows a pause and gives its reason.
 REASON: Final = "pause_reason"
@@ -37,13 +38,13 @@ class _Entry(NamedTuple):
 
 def of_tenants(scope_keys: Sequence[str | None], *, using: str) -> Origin | None:
     """Return the origin of the oldest pause of these paused tenants. The key None stands for all tenants."""
-    origins = (_origin(entries, "paused", {}) for entries in _read(scope_keys, using))
+    origins = (_origin(entries, "paused", {}) for entries in _read(scope_keys, using).values())
     return min(filter(None, origins), default=None)
 
 
 def by_name(kind: str, names: Sequence[str], *, using: str) -> dict[str, Origin | None]:
     """Return the origin of each paused name of one kind, which is "queue" or "task"."""
-    histories = _read([None], using) if names else []
+    histories = _read([None], using).values() if names else []
     return {name: _origin(each, f"paused_{kind}s", {kind: name}) for each in histories for name in names}
 
 
@@ -52,13 +53,36 @@ def of_names(kind: str, names: Sequence[str], *, using: str) -> Origin | None:
     return min(filter(None, by_name(kind, names, using=using).values()), default=None)
 
 
-def _read(scope_keys: Sequence[str | None], using: str) -> list[list[_Entry]]:
+def in_queues(queues: Mapping[str, Sequence[str]], *, using: str) -> dict[tuple[str, str], Origin | None]:
+    """Return the origin of each tenant's pause in each of its given queues, by tenant and queue."""
+    histories = _read(list(queues), using) if queues else {}
+    return {
+        (key, queue): _origin(list(map(_as_queue_pauses, histories[key])), "paused_queues", {"queue": queue})
+        for key, own in queues.items()
+        for queue in own
+    }
+
+
+def _as_queue_pauses(entry: _Entry) -> _Entry:
+    """Give a tenant's entry the form of the policy's, without holds and the pauses that had ended by then."""
+
+    def side(values: Mapping[str, Any]) -> Mapping[str, Any]:
+        stored = values.get("queue_pauses") or {}
+        own = {queue: pause for queue, pause in stored.items() if not queue_pauses.is_hold(pause)}
+        ends = queue_pauses.in_force(own, entry.at)
+        return {"paused_queues": list(ends), "queue_pause_ends": ends}
+
+    is_edit = entry.action not in (REASON, AGAIN)
+    return entry._replace(before=side(entry.before), after=side(entry.after)) if is_edit else entry
+
+
+def _read(scope_keys: Sequence[str | None], using: str) -> dict[str | None, list[_Entry]]:
     params = {"scope_keys": list(scope_keys), "entries": _ENTRIES_READ // len(scope_keys)}
-    by_tenant = defaultdict(list)
+    by_tenant: dict[str | None, list[_Entry]] = defaultdict(list)
     with index_scans_only(using):
         for scope_key, at, actor, action, before, after in Database(using).rows("latest_history", params):
             by_tenant[scope_key].append(_Entry(at, actor, action, json.loads(before), json.loads(after)))
-    return list(by_tenant.values())
+    return by_tenant
 
 
 def _origin(entries: Sequence[_Entry], column: str, subject: Mapping[str, str]) -> Origin | None:

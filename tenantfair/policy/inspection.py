@@ -21,7 +21,7 @@ from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
 from tenantfair.parsing.quantities import is_integer, shown, written_rates
-from tenantfair.policy import placement, queue_overrides
+from tenantfair.policy import placement, queue_overrides, queue_pauses
 from tenantfair.policy.boot import read_as_synchronized
 from tenantfair.policy.domain import Mode
 from tenantfair.policy.options import CONFIGURED, quota_in_force
@@ -71,6 +71,9 @@ class Inspection:
     stopping: int = 0
     queue_rates: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
     inactive_queue_rates: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
+    # The end of each pause in a single queue, or None if it has none, and the queues that a task holds.
+    queue_pauses: dict[str, datetime | None] = field(default_factory=dict, hash=False)
+    held_queues: tuple[str, ...] = ()
 
     @property
     def queue_debt(self) -> dict[str, int]:
@@ -165,6 +168,7 @@ def _decode(row: dict[str, Any]) -> Inspection:
     own_rates, rates = (
         written_rates(json.loads(row.pop(name) or "{}")) for name in ("queue_rates", "default_queue_rates")
     )
+    pauses = queue_pauses.as_fields(json.loads(row.pop("queue_pauses") or "{}"), row.pop("now"))
     return Inspection(
         source=source,
         max_backlog=quota,
@@ -173,5 +177,6 @@ def _decode(row: dict[str, Any]) -> Inspection:
         inactive_queue_caps=queue_overrides.inactive(own, entries),
         queue_rates=queue_overrides.rates_in_force(own_rates, rates),
         inactive_queue_rates=queue_overrides.inactive(own_rates, rates),
+        **pauses,
         **row,
     )

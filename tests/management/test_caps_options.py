@@ -33,7 +33,43 @@ def test_configure_sets_and_resets_options_before_the_first_worker():
         **{"weight": 3, "rate": None, "burst": None, "parent": "org", "max_backlog": None},
         "queue_caps": {},
         "queue_rates": {},
+        "queue_pauses": {},
+        "held_queues": [],
     }
+
+
+def test_a_tenant_is_paused_and_resumed_in_one_queue():
+    make_runs("acme")
+    policy.inspect("acme")  # counts the run, as its commit would
+    out, err = run("pause acme --queue default --for 2h")
+    end = policy.inspect("acme").queue_pauses["default"].isoformat(timespec="seconds")
+
+    assert (err, policy.get_default().paused_queues, policy.inspect("acme").paused) == ("", (), False)
+    for text in (out, run("list")[0], run("--scope acme", "tenantfair_inspect")[0]):
+        assert f"default until {end}" in text
+    assert 'still paused in "default"' in run("resume acme")[1]
+
+    assert run("resume acme --queue default")[1] == ""
+    assert policy.inspect("acme").queue_pauses == {}
+
+
+def test_a_hold_is_marked_and_a_resume_names_the_pause_that_is_left():
+    policy.pause("acme")
+    Partition.objects.update(queue_pauses={"default": {"until": "2999-01-01T00:00:00+00:00", "held_for": 1}})
+
+    assert "default until 2999-01-01T00:00:00+00:00 (hold)" in run("--scope acme", "tenantfair_inspect")[0]
+    assert "the whole tenant is paused too" in run("resume acme --queue default")[1]
+
+
+def test_a_pause_in_a_queue_warns_of_an_unknown_queue_and_refuses_a_parent():
+    assert "is not in the QUEUES" in run("pause --tenantless --queue snyc")[1]
+    run("configure acme --parent org")
+
+    with pytest.raises(CommandError, match="pause each of its members"):
+        run("pause org --queue default")
+    for line in ("acme --queue a --queue b", "acme globex --queue a", "acme --queue a --domain"):
+        with pytest.raises(CommandError, match="name one TENANT"):
+            run(f"pause {line}")
 
 
 def test_caps_in_queues_are_set_one_at_a_time_shown_and_reset(settings):
@@ -114,7 +150,7 @@ def test_a_scope_a_queue_and_the_domain_are_paused_listed_and_resumed():
         ("configure acme --weight 2 --expected-version 4", 1),
         ("pause", 2),
         ("pause acme --domain", 2),
-        ("pause acme --queue mail", 2),
+        ("pause acme --queue mail --task shop.send", 2),
         ("pause --queue mail --queue imports", 2),
         ("pause --queue=", 2),
         ("resume acme", 1),

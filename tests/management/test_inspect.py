@@ -102,6 +102,8 @@ def test_the_json_document_carries_every_field(initialised: None) -> None:
         "queue_caps": {},
         "queue_rates": {},
         "inactive_queue_rates": {},
+        "queue_pauses": {},
+        "held_queues": [],
         "admitted_by_queue": {},
         "inactive_queue_caps": {},
     }

@@ -18,6 +18,8 @@ def test_the_public_records_and_configure_have_every_option():
         "scope_key",
         "version",
         "paused_until",
+        "queue_pauses",
+        "held_queues",
     }
     assert names <= {field.name for field in fields(policy.Inspection)}
     arguments = set(inspect.signature(policy.configure).parameters) - {

@@ -191,6 +191,7 @@ _QUERIES: dict[str, LiteralString] = {
         JOIN tenantfair_schedule AS place ON place.scope_key = work.turn
         LEFT JOIN tenantfair_partition AS parent ON parent.scope_key = (work.own).group_key
         WHERE NOT ((work.own).paused OR parent.paused IS TRUE OR policy.paused_queues ? work.queue_name)
+            AND (now() < ((work.own).queue_pauses -> work.queue_name ->> 'until')::timestamptz) IS NOT TRUE
             AND (
                 work.has_admitted OR work.has_queued AND (
                     work.of_tenant >= coalesce((work.own).max_active, policy.max_active)

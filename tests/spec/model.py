@@ -78,6 +78,12 @@ class Tenant:
     # By queue: the parts of a `QueueLimit` that it overrides, and when its bucket there was empty.
     queue_rates: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     queue_buckets: Mapping[str, Any] = field(default_factory=dict)
+    # By queue, when its pause there ends or has ended. None stands for a pause without an end.
+    queue_pauses: Mapping[str, Any] = field(default_factory=dict)
+
+    def is_paused_in(self, queue: str, now: Any) -> bool:
+        end = self.queue_pauses.get(queue, now)
+        return end is None or end > now
 
     def turn(self, queues: frozenset[str] | None) -> int:
         """Return where the tenant stands in its group for the claims of one cursor."""
@@ -260,6 +266,8 @@ class Moment:
         domain = self.domain
         tenant, parent = domain.tenants[row.scope], domain.tenants[domain.turn_of(row.scope)]
         if tenant.paused or parent.paused or row.queue in domain.paused_queues:
+            return "paused"
+        if tenant.is_paused_in(row.queue, self.now):
             return "paused"
         if row.admitted:
             return None

@@ -23,10 +23,12 @@ work AS (
         run.run_id,
         run.queue_name,
         own.turn,
+        (own.queue_pauses -> run.queue_name ->> 'until')::timestamptz AS resumes_at,
         CASE policy.lease_recovery WHEN 'automatic' THEN make_interval(secs => policy.lease_seconds) END
             AS lease,
         CASE
             WHEN own.paused OR parent.paused OR policy.paused_queues ? run.queue_name THEN NULL
+            WHEN own.queue_pauses -> run.queue_name ->> 'until' = 'infinity' THEN NULL
             WHEN run.claim_token IS NOT NULL AND policy.lease_recovery = 'manual' THEN NULL
             WHEN run.claim_token IS NOT NULL THEN run.claimed_at + make_interval(secs => policy.lease_seconds)
             WHEN run.tenant_admitted_at IS NOT NULL THEN run.wake_at
@@ -63,7 +65,7 @@ WHERE work.starts_at IS NOT NULL
         SELECT FROM tenantfair_alarm AS alarm JOIN tenant USING (scope_key)
         WHERE tenant.turn = work.turn
             AND least(alarm.due_at, alarm.claimed_at + work.lease)
-                <= greatest(work.starts_at, clock_timestamp())
+                <= greatest(work.starts_at, work.resumes_at, clock_timestamp())
     )
 ORDER BY 1
 """

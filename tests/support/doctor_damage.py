@@ -98,6 +98,7 @@ BROKEN = [
     Broken("partition_shape", (change("weight = 0", ACME, "partition"),)),
     Broken("partition_shape", (change("max_backlog = 0", ACME, "partition"),)),
     Broken("partition_shape", (change("""queue_rates = '{"default": "1/s"}'""", ACME, "partition"),)),
+    Broken("partition_shape", (change("""queue_pauses = '{"a": {"until": "soon"}}'""", ACME, "partition"),)),
     Broken("partition_shape", (change("""queue_caps = '{"default": "many"}'""", ACME, "partition"),)),
     Broken("partition_shape", (change("rate = '1/s', rate_micros = 0", ACME, "partition"),)),
     Broken("partition_shape", (change("group_key = 'zeta'", ACME, "partition"),)),

@@ -24,6 +24,8 @@ _LABELS: Final = {
     ("paused", "domain"): gettext_lazy("all paused"),
     ("paused", "parent"): gettext_lazy("group paused"),
     ("paused", "queue"): gettext_lazy("queue paused"),
+    ("paused", "tenant_queue"): gettext_lazy("paused in a queue"),
+    ("paused", "hold"): gettext_lazy("held in a queue"),
     ("paused", "task"): gettext_lazy("task paused"),
     ("at_cap", "parent"): gettext_lazy("group at its cap"),
     ("at_cap", "queue"): gettext_lazy("at its cap in a queue"),
@@ -32,6 +34,7 @@ _LABELS: Final = {
     ("rate_limited", "queue"): gettext_lazy("rate limited in a queue"),
     ("rate_limited", "queue_limit"): gettext_lazy("queue rate limited"),
 }
+_OF_ONE_TENANT: Final = frozenset({"tenant", "parent", "tenant_queue", "hold"})
 
 
 def cause_label(cause: Reason | Cause, owner: str | None = None) -> str:
@@ -49,7 +52,7 @@ def causes(waits: Iterable[Wait], *, of_queues: bool = False) -> dict[Wait, Safe
     inspections = policy.inspect_many(capped, count_limit=1, using=current_alias())
     for wait, owner in owners.items():
         label = cause_label(wait.cause, owner)
-        is_of_one = owner in {"tenant", "parent"} or (wait.cause, owner) == ("at_cap", "queue")
+        is_of_one = owner in _OF_ONE_TENANT or (wait.cause, owner) == ("at_cap", "queue")
         if of_queues and is_of_one and has_tenants():
             label = _("one tenant: %s") % label
         target = targets().get(wait.queue or "")

@@ -17,9 +17,11 @@ from tenantfair.admin.base.markup import duration, exact_time
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.versions import version_of
 from tenantfair.core.display import printable, quoted
+from tenantfair.core.reasons import WORDING
 from tenantfair.models import AuditEntry, Partition, Policy, Run
 from tenantfair.monitoring import origins
 from tenantfair.monitoring.origins import Origin
+from tenantfair.policy.options import options_of
 
 
 class Pause(NamedTuple):
@@ -33,10 +35,13 @@ class Pause(NamedTuple):
     origin: Origin | None = None
     # Whether a move holds the tenant.
     is_held: bool = False
+    # The one queue to which a tenant's pause applies, and whether a task has asked for it.
+    queue: str | None = None
+    is_by_task: bool = False
 
     @property
     def text(self) -> str:
-        return pause_text(self.is_paused, self.until)
+        return pause_text(self.is_paused, self.until, self.queue)
 
 
 def pause_of(row: Partition | Policy, *, with_origin: bool = True) -> Pause:
@@ -48,6 +53,34 @@ def pause_of(row: Partition | Policy, *, with_origin: bool = True) -> Pause:
     is_paused = bool(row.own_pause if row.is_held else row.paused)
     facts = (is_paused, row.paused_until, _origin(row.scope_key, is_paused and with_origin), row.is_held)
     return Pause("tenant", row.scope_key or None, row.partition_version, *facts)
+
+
+def pauses_in_queues(row: Partition) -> dict[str, Pause]:
+    """Return a tenant's pauses and holds that are in force, by queue."""
+    options, found = options_of(row), {}
+    if own := [queue for queue in options.queue_pauses if queue not in options.held_queues]:
+        with unless_denied(current_alias()):
+            found = origins.in_queues({row.scope_key: own}, using=current_alias())
+    return {
+        queue: unpaused_in(row, queue)._replace(
+            is_paused=True, until=end, origin=found.get((row.scope_key, queue)), is_by_task=queue not in own
+        )
+        for queue, end in options.queue_pauses.items()
+    }
+
+
+def unpaused_in(row: Partition, queue: str) -> Pause:
+    """Return the `Pause` of a tenant that is not paused in this queue."""
+    return Pause("tenant", row.scope_key or None, row.partition_version, is_held=row.is_held, queue=queue)
+
+
+def queue_pause_notes(access: Access, row: Partition) -> list[tuple[str, str, str]]:
+    """Return the queue, a sentence and the details for each of a tenant's pauses in queues."""
+    held, paused = (WORDING["paused"].sentences[owner] for owner in ("hold", "tenant_queue"))
+    return [
+        (queue, str(held if pause.is_by_task else paused) % quoted(queue), pause_detail(access, pause))
+        for queue, pause in pauses_in_queues(row).items()
+    ]
 
 
 def named_pauses(kind: Literal["queue", "task"], default: policy.DefaultPolicy) -> dict[str, Pause]:
@@ -69,7 +102,12 @@ def _origin(scope_key: str | None, is_wanted: bool) -> Origin | None:
     return None
 
 
-def pause_text(is_paused: bool, until: datetime | None = None) -> str:
+def pause_text(is_paused: bool, until: datetime | None = None, queue: str | None = None) -> str:
+    if queue is not None:
+        return _("%(pause)s (queue %(queue)s)") % {
+            "pause": pause_text(is_paused, until),
+            "queue": quoted(queue),
+        }
     if is_paused and until:
         return _("paused until %s") % exact_time(until)
     return _("paused") if is_paused else _("not paused")

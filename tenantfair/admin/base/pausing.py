@@ -38,6 +38,8 @@ class Switch:
     is_paused: bool
     length: timedelta | None = None
     reason: str = ""
+    # The one queue in which a tenant is paused or resumed.
+    queue: str | None = None
 
     def is_needed(self, pause: Pause, shown: int | None) -> bool:
         """Return False if it would change nothing. Raises `ValidationError` if it must not be applied."""
@@ -59,17 +61,18 @@ class Switch:
         """Call `tenantfair.policy`, which compares `version` if it is given, and return the new version."""
         name = [] if pause.kind == "domain" else [pause.name]
         until = {"until": self.length} if self.length else {}
+        in_queue = {} if self.queue is None else {"queue": self.queue}
         write = _FUNCTIONS[pause.kind][self.is_paused]
-        written = write(*name, expected_version=version, using=current_alias(), **until)
+        written = write(*name, expected_version=version, using=current_alias(), **until, **in_queue)
         if self.reason or (self.is_paused and pause.is_paused):
-            subject = {pause.kind: pause.name} if pause.kind in {"queue", "task"} else {}
+            subject = {pause.kind: pause.name} if pause.kind in {"queue", "task"} else in_queue
             scope_key = (pause.name or "") if pause.kind == "tenant" else None
             reason = {"reason": self.reason} if self.reason else {}
             record(origins.REASON if reason else origins.AGAIN, scope_key, after=subject | reason)
         return int(written.version)
 
     def __str__(self) -> str:
-        return pause_text(self.is_paused, now() + self.length if self.length else None)
+        return pause_text(self.is_paused, now() + self.length if self.length else None, self.queue)
 
 
 class PauseForm(forms.Form):
@@ -83,11 +86,13 @@ class PauseForm(forms.Form):
 
     def clean(self) -> dict[str, Any]:
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
-        typed = [name for name in ("pause_for", "reason") if cleaned.get(name)]
+        typed = [name for name in ("pause_for", "reason", "pause_queue") if cleaned.get(name)]
+        # Only a tenant's form has the fields with a queue.
+        queue = cleaned.get("pause_queue") or None
         if "_pause" in self.data or ("_enter" in self.data and typed):
-            self.switch = Switch(True, cleaned.get("pause_for"), printable(cleaned.get("reason", "")))
-        elif "_resume" in self.data:
-            self.switch = Switch(is_paused=False)
+            self.switch = Switch(True, cleaned.get("pause_for"), printable(cleaned.get("reason", "")), queue)
+        elif "_resume" in self.data or cleaned.get("resume_queue"):
+            self.switch = Switch(is_paused=False, queue=cleaned.get("resume_queue") or queue)
         elif typed:
             self.add_error(typed[0], _("Pause too, or leave this empty."))
         return cleaned

@@ -25,6 +25,7 @@ from tenantfair.conf import get_settings
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition
 from tenantfair.policy.options import CAP, CONFIGURABLE, CONFIGURED
+from tenantfair.policy.queue_pauses import HAS_OWN_PAUSE
 from tenantfair.runs.actions.removal import RemovalResult, removal_step, remove_tenant
 from tenantfair.tenants import TENANTLESS
 
@@ -62,7 +63,8 @@ def _has_limits(scope_key: str, actor: str) -> bool:
     tenant = Partition.objects.using(current_alias()).filter(scope_key=scope_key)
     if (row := tenant.filter(CONFIGURED).first()) is None:
         return False
-    if any(tenant.filter(option.is_set).exists() for option in (CAP, *CONFIGURABLE)):
+    conditions = [HAS_OWN_PAUSE, *(option.is_set for option in (CAP, *CONFIGURABLE))]
+    if any(tenant.filter(condition).exists() for condition in conditions):
         return True
     # Any later pause writes the row, even one from code that the history does not show.
     return not (origin := pause_of(row).origin) or origin.actor != actor or row.updated_at > origin.at

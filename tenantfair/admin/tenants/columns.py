@@ -65,7 +65,12 @@ class TenantColumnsMixin:
         label = format_html("{}", shown_tenant(obj.scope_key, unnamed, is_linked=False))
         inspection = inspection_of(obj)
         paused = pause_text(True, inspection.paused_until)
-        for applies, text in ((inspection.paused, paused), (inspection.is_full, _("backlog full"))):
+        is_paused_in_queue = len(inspection.queue_pauses) > len(inspection.held_queues)
+        for applies, text in (
+            (inspection.paused, paused),
+            (is_paused_in_queue, cause_label("paused", "tenant_queue")),
+            (inspection.is_full, _("backlog full")),
+        ):
             if applies:
                 label = format_html("{} {}", label, highlight(text))
         return label

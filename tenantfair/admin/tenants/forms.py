@@ -24,7 +24,7 @@ from tenantfair.admin.base.forms import (
     values_text,
 )
 from tenantfair.admin.base.markup import scope_label
-from tenantfair.admin.base.pauses import pause_of
+from tenantfair.admin.base.pauses import Pause, pause_of, pauses_in_queues, unpaused_in
 from tenantfair.admin.base.pausing import PauseForm
 from tenantfair.admin.base.versions import version_field
 from tenantfair.admin.tenants.queue_fields import QueueField, overrides
@@ -90,6 +90,9 @@ class OverrideForm(_OptionFields, forms.ModelForm):  # type: ignore[misc, type-a
         required=False,
     )
     expected_version = version_field()
+    # The queue that is typed beside the control, and the value of a paused queue's own button.
+    pause_queue = forms.CharField(required=False)
+    resume_queue = forms.CharField(required=False, strip=False)
 
     class Meta:
         model = Partition
@@ -153,8 +156,17 @@ class OverrideForm(_OptionFields, forms.ModelForm):  # type: ignore[misc, type-a
             require_option_support(current_alias())
         if not self.errors:
             stored, wanted = self._describe(self.initial), self._describe(cleaned)
-            self.compare(pause_of(self.instance), stored=stored, wanted=wanted)
+            self.compare(self._pause_in_question(), stored=stored, wanted=wanted)
         return cleaned
+
+    def _pause_in_question(self) -> Pause:
+        """Return the pause that the pressed button is about. Raises `ValidationError` for a parent."""
+        tenant = self.instance
+        if self.switch is None or (queue := self.switch.queue) is None:
+            return pause_of(tenant)
+        if self.switch.is_paused and tenant.group_key == tenant.scope_key:
+            raise ValidationError(_("A parent cannot be paused in one queue. Pause its members."), "parent")
+        return pauses_in_queues(tenant).get(queue) or unpaused_in(tenant, queue)
 
     def _describe(self, values: Mapping[str, Any]) -> str:
         """Return the cap and the changed options. An outdated page counts others' changes among its own."""

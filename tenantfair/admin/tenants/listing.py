@@ -10,12 +10,13 @@ from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import ORDER_VAR
 from django.db.models import QuerySet
 from django.http import HttpRequest
+from django.utils.timezone import now
 from django.utils.translation import gettext_lazy
 
 from tenantfair import monitoring, policy
 from tenantfair.admin.base.access import Access, unless_denied
 from tenantfair.admin.base.causes import causes
-from tenantfair.admin.base.counts import bounded_count
+from tenantfair.admin.base.counts import DEPTH, bounded_count
 from tenantfair.admin.base.databases import DatabaseChangeList, current_alias
 from tenantfair.admin.base.links import Links, quoted_id
 from tenantfair.db import Database
@@ -25,7 +26,7 @@ from tenantfair.monitoring import Count, TenantLoad
 from tenantfair.monitoring.figures import LIVE_ROWS
 from tenantfair.monitoring.loads import Measure
 from tenantfair.monitoring.retries import NONE_APART, read_apart
-from tenantfair.policy import Inspection
+from tenantfair.policy import Inspection, queue_pauses
 from tenantfair.policy.inspection import COUNT_LIMIT
 
 # The sortable columns. Django sees them as ordered by the key; `PartitionChangeList` replaces that order.
@@ -148,7 +149,12 @@ class LoadFilter(admin.SimpleListFilter):
                 in_debt = [scope_key for scope_key, debt in full_scopes().items() if debt]
                 return queryset.filter(pk__in=in_debt)
             case "paused":
-                return queryset.filter(paused=True)
+                in_queues = queue_pauses.long_ones(queryset, now(), limit=DEPTH + 1)
+                if not in_queues:
+                    return queryset.filter(paused=True)
+                # As one list of keys, because an OR would make the database walk through all tenants.
+                whole = queryset.filter(paused=True).order_by("pk").values_list("pk", flat=True)
+                return queryset.filter(pk__in=[*in_queues, *whole[: DEPTH + 1]])
             case _:
                 raise IncorrectLookupParameters
 

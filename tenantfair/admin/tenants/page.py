@@ -25,6 +25,7 @@ from tenantfair.admin.base.forms import typed_tenant
 from tenantfair.admin.base.links import to_object_id, to_scope_key
 from tenantfair.admin.base.markup import badge, lazy_label
 from tenantfair.admin.base.mixins import batched_path
+from tenantfair.admin.base.pauses import queue_pause_notes
 from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.dashboard.page import render_dashboard
 from tenantfair.admin.history import tenant_history
@@ -181,6 +182,8 @@ class PartitionAdminMixin(TenantColumnsMixin, TenantSavingMixin):
             access, obj = Access(self.admin_site, request), context["adminform"].form.instance
             context |= group_links(self, request, obj)
             context["summary"] = summary(access, obj)
+            context["queue_pauses"] = queue_pause_notes(access, obj)
+            context["may_pause_in_queue"] = obj.group_key != obj.scope_key
             context["has_hidden_members"] = has_hidden_members(obj, self.get_queryset(request))
             context["removal_url"] = removal_url(self, request, obj.scope_key)
             context["history"] = tenant_history(access, obj.scope_key)

@@ -28,6 +28,7 @@ from tenantfair.admin.tenants.actions import tenant_url
 from tenantfair.admin.tenants.forms import change_text, override_text
 from tenantfair.admin.tenants.listing import attach_inspections, inspection_of
 from tenantfair.core.display import printable, quoted
+from tenantfair.core.values import queue_problem
 from tenantfair.models import Partition
 from tenantfair.policy import Inspection
 from tenantfair.policy.similar import is_known
@@ -57,9 +58,16 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
         obj.max_active, obj.partition_version = cap, version
         attach_inspections([obj])
         self._say_saved(request, obj, form if change else None)
+        if change and form.switch and (queue := form.switch.is_paused and form.switch.queue):
+            self._warn_of_unknown_queue(request, queue)
         if new_parent is not None:
             text = _("The parent %s starts a new group.") % (names.named(new_parent) or quoted(new_parent))
             self.warn_with_near_matches(request, text, new_parent)
+
+    def _warn_of_unknown_queue(self, request: HttpRequest, queue: str) -> None:
+        if queue_problem(queue):
+            text = _("No backend in TASKS has the queue %s, so its pause may hold nothing back.")
+            self.message_user(request, text % quoted(queue), messages.WARNING)
 
     def warn_of_debt(self, request: HttpRequest, found: Inspection) -> None:
         """If the tenant is over a cap, warn that its admitted runs keep their slots."""
@@ -93,7 +101,9 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
             f"{name.capitalize().replace('_', ' ')}: {form.initial[name]} -> {form.cleaned_data[name]}"
             for name in form.changed_options
         ]
-        changes += [f"Paused: {form.pause.is_paused} -> {form.switch.is_paused}"] if form.switch else []
+        if switch := form.switch:
+            where = "" if switch.queue is None else f" in {quoted(switch.queue)}"
+            changes.append(f"Paused{where}: {form.pause.is_paused} -> {switch.is_paused}")
         if "max_active" in form.changed_data:
             return ", ".join([*changes, change_text(form.initial["max_active"], form.instance)])
         version = form.instance.partition_version
@@ -120,7 +130,7 @@ class TenantSavingMixin(CompareAndSetMixin[Partition], BoundedAdminMixin[Partiti
     def response_change(self, request: HttpRequest, obj: Partition) -> HttpResponse:
         if IS_POPUP_VAR in request.POST:
             return self._close_popup(request, obj, action="change", new_value=obj.scope_key)
-        if request.POST.keys() & {"_continue", "_enter", "_pause", "_resume"}:
+        if request.POST.keys() & {"_continue", "_enter", "_pause", "_resume", "resume_queue"}:
             return HttpResponseRedirect(request.get_full_path())
         if "_addanother" in request.POST:
             return self._redirect(request, self.url("add"))

@@ -163,8 +163,11 @@ class Command(DomainCommand):
             return self._pause_in_policy(alias, options, paused=True)
         tenant_id = _tenant(options["values"], options)
         warning = unknown_tenant_warning(tenant_id, alias)
-        entry = policy.pause(tenant_id, until=options["duration"], **_write_arguments(alias, options))
+        (queue,) = options["queues"] or [None]
+        arguments = _write_arguments(alias, options)
+        entry = policy.pause(tenant_id, queue=queue, until=options["duration"], **arguments)
         self.warn(warning)
+        self.warn(_unknown_queue_warning(queue))
         return _options_answer(entry, alias)
 
     def _resume(self, alias: str, options: dict[str, Any]) -> Answer:
@@ -172,9 +175,18 @@ class Command(DomainCommand):
             return self._pause_in_policy(alias, options, paused=False)
         tenant_id = _tenant(options["values"], options)
         _require_partition(tenant_id, alias, tenantless="is not paused")
-        entry = policy.resume(tenant_id, **_write_arguments(alias, options))
+        (queue,) = options["queues"] or [None]
+        entry = policy.resume(tenant_id, queue=queue, **_write_arguments(alias, options))
+        self.warn(_unknown_queue_warning(queue))
         inspection = policy.inspect_many([entry.scope_key], count_limit=1, using=alias)[entry.scope_key]
-        if inspection.held_by == "paused":
+        if queue is not None and entry.paused:
+            self.warn("Warning: the whole tenant is paused too. To end that, resume it without --queue.")
+        elif entry.queue_pauses:
+            queues = ", ".join(map(quoted, entry.queue_pauses))
+            self.warn(
+                f"Warning: the tenant is still paused in {queues}. To end that, resume it with --queue."
+            )
+        elif inspection.held_by == "paused":
             self.warn("Warning: a pause of its parent, its queue or all work still holds this tenant back.")
         return _options_answer(entry, alias)
 
@@ -190,8 +202,7 @@ class Command(DomainCommand):
         else:
             write = partial(policy.resume_queue, queue)
         default = write(**_write_arguments(alias, options))
-        if queue is not None and (problem := queue_problem(queue)):
-            self.warn(f"Warning: {problem}")
+        self.warn(_unknown_queue_warning(queue))
         if paused and options["tasks"]:
             self.warn(_unknown_task_warning(*options["tasks"]))
         lines = [f"version {default.version}", *domain_lines(default)]
@@ -247,9 +258,10 @@ def _is_about_domain(options: dict[str, Any]) -> bool:
 def _names_no_scope(options: dict[str, Any]) -> bool:
     """Return whether a pause is for all tenants. Raise `CommandError` unless it names one thing."""
     scopes = len(options["values"]) + (options["scope"] is not None) + options["tenantless"]
-    if scopes + len(options["queues"] or ()) + len(options["tasks"] or ()) + options["domain"] != 1:
+    if max(scopes, len(options["queues"] or ())) + len(options["tasks"] or ()) + options["domain"] != 1:
         raise CommandError(
-            "name one TENANT, --tenantless, one --queue NAME, one --task PATH, or --domain",
+            "name one TENANT, --tenantless, one --queue NAME, one --task PATH, or --domain;"
+            " only a tenant and a queue go together",
             returncode=EXIT_USAGE,
         )
     if not (scopes or options["queues"]) and options.get("duration") is not None:
@@ -258,6 +270,11 @@ def _names_no_scope(options: dict[str, Any]) -> bool:
             returncode=EXIT_USAGE,
         )
     return not scopes
+
+
+def _unknown_queue_warning(queue: str | None) -> str | None:
+    problem = None if queue is None else queue_problem(queue)
+    return problem and f"Warning: {problem}"
 
 
 def _unknown_task_warning(path: str) -> str | None:
@@ -394,7 +411,8 @@ def _add_actions(parser: CommandParser) -> None:
             actions.add_parser(
                 name,
                 help=f"{purpose} one tenant, one queue, one task or all work",
-                usage="%(prog)s (TENANT | --tenantless | --queue NAME | --task PATH | --domain) [options]",
+                usage="%(prog)s (TENANT | --tenantless) [--queue NAME] [options]\n"
+                "       %(prog)s (--queue NAME | --task PATH | --domain) [options]",
             )
         )
     actions.choices["pause"].add_argument(
@@ -458,7 +476,11 @@ def _add_pause_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("values", nargs="*", metavar="TENANT", help="the tenant")
     # Collected, because argparse would silently drop all but the last.
     parser.add_argument(
-        "--queue", action="append", dest="queues", metavar="NAME", help="one queue, for all tenants"
+        "--queue",
+        action="append",
+        dest="queues",
+        metavar="NAME",
+        help="one queue, for the tenant or else for all",
     )
     parser.add_argument(
         "--task", action="append", dest="tasks", metavar="PATH", help="one task, for all tenants"

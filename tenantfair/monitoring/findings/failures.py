@@ -20,7 +20,7 @@ from django.db.models.functions import Coalesce
 
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
-from tenantfair.models import Run
+from tenantfair.models import Partition, Run
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, PAST_FAILURES
 from tenantfair.monitoring import activity
 from tenantfair.monitoring.completions import is_pruned, read_completions
@@ -28,6 +28,7 @@ from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.culprits import majority
 from tenantfair.monitoring.findings.records import RECENT_MINUTES, Kind, Problem, Thresholds
 from tenantfair.monitoring.retries import read_repeating, read_restarts
+from tenantfair.policy import queue_pauses
 from tenantfair.runs.outcomes import SCHEMA_ERROR_CLASS
 from tenantfair.runs.reading.searching import ERROR_CLASS
 from tenantfair.runs.states import SLICES, database_now
@@ -376,10 +377,21 @@ def snoozing(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
         # The rule for stalls judges a queue that its tasks pause.
         and row["queue_name"] not in figures.policy.paused_queues
     ]
-    if len(rows := _without_completions(figures, rows)) >= _FEWEST_FAILURES:
+    if len(rows := _without_completions(figures, _without_holds(figures, rows))) >= _FEWEST_FAILURES:
         is_cut = figures.nearly_due.is_cut
         text = f"Runs that keep snoozing, while their task completes none: {_counted(rows, is_cut)}."
         yield of_runs("runs_snoozing", rows, text, figures, is_cut=is_cut)
+
+
+def _without_holds(figures: Figures, rows: list[Row]) -> list[Row]:
+    """Leave out the runs of tenants that were lately held in their queue. A hold is stored as a snooze."""
+    tenants = Partition.objects.using(figures.using).filter(pk__in={row["scope_key"] for row in rows})
+    paused = {
+        (key, queue)
+        for key, stored in tenants.values_list("pk", "queue_pauses")
+        for queue in queue_pauses.in_force(stored, figures.now - _RECENT)
+    }
+    return [row for row in rows if (row["scope_key"], row["queue_name"]) not in paused]
 
 
 def _without_completions(figures: Figures, rows: list[Row]) -> list[Row]:

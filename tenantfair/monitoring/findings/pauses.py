@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -14,8 +14,10 @@ from tenantfair.monitoring import origins
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Kind, Problem, Thresholds
 from tenantfair.monitoring.origins import Origin
+from tenantfair.policy import queue_pauses
 
 MOST_TENANTS: Final = 100
+_MOST_QUEUES: Final = 10
 
 
 def of_policy(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
@@ -42,14 +44,43 @@ def of_tenants(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     rows = tenants.filter(paused=True).order_by("pk").values_list("pk", "moved_to", "paused_until")
     paused = rows[:MOST_TENANTS]
     # A tenant that has moved to another database stays paused here permanently.
-    if keys := [key for key, moved_to, _ in paused if moved_to is None]:
-        is_cut = len(paused) == MOST_TENANTS
+    whole = [key for key, moved_to, _ in paused if moved_to is None]
+    in_queues = queue_pauses.long_ones(tenants, figures.now, limit=MOST_TENANTS)
+    if keys := sorted({*whole, *in_queues}):
+        is_cut = MOST_TENANTS in (len(paused), len(in_queues))
         text = f"Paused tenants: {len(keys)}{'+' * is_cut}"
-        found = _paused("tenants_paused", text, len(keys), partial(origins.of_tenants, keys), figures)
+        found = _paused("tenants_paused", text, len(keys), partial(_oldest, whole, in_queues), figures)
         ends = [end for _, moved_to, end in paused if moved_to is None and end is not None]
-        if len(ends) == len(keys) and not is_cut:
+        if in_queues:
+            found = _in_queues(found, in_queues, is_all=not whole)
+        elif len(ends) == len(keys) and not is_cut:
             found = _ending(found, max(ends))
         yield replace(found, is_lower_bound=is_cut, scope_key=keys[0] if len(keys) == 1 else None)
+
+
+def _oldest(whole: list[str], in_queues: Mapping[str, queue_pauses.Stored], *, using: str) -> Origin | None:
+    """Return the origin of the oldest of these pauses. A hold has none."""
+    queues = {
+        key: own
+        for key, stored in in_queues.items()
+        if (own := [queue for queue, entry in stored.items() if not queue_pauses.is_hold(entry)])
+    }
+    found = [origins.of_tenants(whole, using=using)] if whole else []
+    return min(filter(None, [*found, *origins.in_queues(queues, using=using).values()]), default=None)
+
+
+def _in_queues(found: Problem, pauses: Mapping[str, queue_pauses.Stored], *, is_all: bool) -> Problem:
+    """Name the queues. They are also the finding's `name` if no tenant is paused as a whole."""
+    entries = {(queue, queue_pauses.is_hold(each)) for own in pauses.values() for queue, each in own.items()}
+    message = found.message
+    for text, of_holds in (("Paused without an end in", False), ("Held for hours by RetryAfter in", True)):
+        if queues := {queue for queue, is_hold in entries if is_hold == of_holds}:
+            message += f" {text} {_listed(queues)}."
+    return replace(found, message=message, name=_listed({queue for queue, _ in entries}) if is_all else "")
+
+
+def _listed(queues: set[str]) -> str:
+    return ", ".join(map(quoted, sorted(queues)[:_MOST_QUEUES])) + ", ..." * (len(queues) > _MOST_QUEUES)
 
 
 def _ending(found: Problem, until: datetime) -> Problem:

@@ -17,10 +17,18 @@ due AS MATERIALIZED (
         AND (SELECT is_fair FROM policy)
 ),
 paused AS MATERIALIZED (
-    SELECT DISTINCT due.scope_key, work.queue_name
+    SELECT
+        due.scope_key,
+        work.queue_name,
+        bool_and(
+            part.queue_pauses -> work.queue_name ? 'held_for'
+            AND work.ready_at = tenantfair_resumes_at(part.queue_pauses, work.queue_name) IS TRUE
+        ) AS is_hold
     FROM due
+    JOIN tenantfair_partition AS part ON part.scope_key = due.tenant
     CROSS JOIN tenantfair_outlook(due.tenant, statement_timestamp(), p_own_work => true) AS work
     WHERE work.reason = 'paused'
+    GROUP BY 1, 2
 ),
 expired AS MATERIALIZED (
     SELECT run.scope_key, run.queue_name, count(*) AS number
@@ -39,6 +47,7 @@ broken (kind, rank, example) AS (
     GROUP BY scope_key
     UNION ALL
     SELECT 'paused', 0, quote_literal(scope_key) || ' has paused runs in queue ' || quote_literal(queue_name)
+        || CASE WHEN is_hold THEN ', which a task holds with RetryAfter' ELSE '' END
     FROM paused
     -- doctor_moves reports the tenants that a move holds.
     WHERE scope_key NOT IN (

@@ -28,10 +28,12 @@ scopes AS (
         part.max_backlog,
         part.queue_caps,
         part.queue_rates,
+        part.queue_pauses,
         part.weight BETWEEN 1 AND 256
             AND tenantfair_rate_is_well_formed(part.rate, part.rate_micros, part.burst)
             AND tenantfair_queue_caps_are_well_formed(part.queue_caps)
             AND tenantfair_queue_rates_are_well_formed(part.queue_rates, true)
+            AND (part.queue_pauses IS NULL OR tenantfair_queue_pauses_are_well_formed(part.queue_pauses))
             AND part.group_key IS NOT DISTINCT FROM parent.group_key AS has_valid_options,
         part.partition_version,
         part.admission_epoch,
@@ -112,6 +114,7 @@ broken AS (
                 || coalesce(', backlog quota ' || scopes.max_backlog, '')
                 || coalesce(', queue caps ' || left(scopes.queue_caps::text, 200), '')
                 || coalesce(', queue rates ' || left(scopes.queue_rates::text, 200), '')
+                || coalesce(', queue pauses ' || left(scopes.queue_pauses::text, 200), '')
                 || ', version ' || scopes.partition_version
                 || ', epoch ' || scopes.admission_epoch
             ),

@@ -1,6 +1,9 @@
 -- Whose limit each given wait is for, by the rule that explains a run. A limit that this rule does not find is the
 -- queue's own, or has only just let the tenant go.
 SELECT coalesce(
+    CASE WHEN (wait.cause, held.owner) = ('paused', 'queue') AND NOT policy.paused_queues ? wait.queue_name THEN
+        CASE WHEN tenant.queue_pauses -> wait.queue_name ? 'held_for' THEN 'hold' ELSE 'tenant_queue' END
+    END,
     held.owner,
     CASE
         WHEN wait.cause = 'paused' THEN 'task'

@@ -38,6 +38,8 @@ SELECT
     (partition.group_key = partition.scope_key) IS TRUE AS is_parent,
     partition.paused IS TRUE AS paused,
     partition.paused_until,
+    partition.queue_pauses::text,
+    statement_timestamp() AS now,
     partition.max_backlog,
     partition.queue_caps::text,
     policy.queue_caps::text AS default_queue_caps,

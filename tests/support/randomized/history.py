@@ -84,6 +84,8 @@ class History:
         self.recoveries = cycle(("manual", "manual", "automatic")) if seed % 4 == 3 else None
         # One in three has rates in queues. They are drawn apart, so that a seed keeps its other choices.
         self.rate_chance = random.Random(seed) if seed % 3 == 0 else None
+        # So are the tenants' pauses in queues, which every second history has.
+        self.pause_chance = random.Random(seed) if seed % 2 == 0 else None
         self.mix = chance.choice(MIXES)
         self.scopes: list[str] = []
         self.groups: dict[str, str | None] = {}
@@ -238,6 +240,18 @@ class History:
     def queue_rates(self, *choices: dict[str, Any]) -> dict[str, Any]:
         return {"queue_rates": Jsonb(self.rate_chance.choice(choices))} if self.rate_chance else {}
 
+    def queue_pauses(self) -> dict[str, Any]:
+        if (chance := self.pause_chance) is None:
+            return {}
+        ends = [(self.now + timedelta(seconds=each)).isoformat() for each in (-1, 0, 0.000001, 1, 30, 100)]
+        entries = [
+            {"until": "infinity"},
+            {"until": ends[-1]},
+            *({"until": end, "held_for": 1} for end in ends),
+        ]
+        queues = chance.sample(QUEUES, chance.choice((0, 0, 1, 1, 2)))
+        return {"queue_pauses": Jsonb({queue: chance.choice(entries) for queue in queues})}
+
     def policy_edits(self) -> list[dict[str, Any]]:
         limits = 2 if "queue limits" in self.options else 0
         return [
@@ -271,6 +285,7 @@ class History:
             self.rate() | self.queue_rates({}, {"mail": FAST}, {"default": {"burst": 1}}),
         ]
         edit = {name: value for each in self.chance.sample(edits, 2) for name, value in each.items()}
+        edit |= self.queue_pauses()
         self.claim_domain.options(scope, **edit)
         self.log.append(f"tenant {scope!r} {edit}")
 

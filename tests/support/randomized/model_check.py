@@ -179,6 +179,7 @@ class Checker:
                 each.paused for each in (before, before.tenants[row.scope_key], before.tenants[parent])
             )
             assert row.queue_name not in before.paused_queues
+            assert not before.tenants[row.scope_key].is_paused_in(row.queue_name, self.history.now)
             if row.work_class == "queued_ready" and row.claim_token is not None and run not in late:
                 spent.update([("tenant", row.scope_key), ("group", parent), (row.queue_name, row.scope_key)])
             if row.queue_name in before.queue_limits and row.claim_token is not None:

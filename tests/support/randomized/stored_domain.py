@@ -18,7 +18,7 @@ _TENANTS = """
         scope_key, ring_position, max_active, weight, rate_micros * interval '1 microsecond', burst,
         paused, group_key, scope_key = ANY (%s), admission_epoch, bucket_empty_at, member_turn, lent_at,
         joined_turn, coalesce(queue_turns, '{}'), coalesce(queue_caps, '{}'), coalesce(queue_rates, '{}'),
-        coalesce(queue_buckets, '{}')
+        coalesce(queue_buckets, '{}'), coalesce(queue_pauses, '{}')
     FROM tenantfair_partition JOIN tenantfair_schedule USING (scope_key)
 """
 _ROWS = """
@@ -58,8 +58,8 @@ def read_domain(
     tenants = _tuples(session, _TENANTS, list(locked_scopes))
     return model.Domain(
         tenants={
-            scope: model.Tenant(*rest, _by_set(turns), caps, _rates(rates), _times(buckets))
-            for scope, *rest, turns, caps, rates, buckets in tenants
+            scope: model.Tenant(*rest, _by_set(turns), caps, _rates(rates), _times(buckets), _ends(pauses))
+            for scope, *rest, turns, caps, rates, buckets, pauses in tenants
         },
         rows=[model.Row(*row) for row in _tuples(session, _ROWS, list(locked_runs))],
         cap=policy.max_active,
@@ -110,6 +110,11 @@ def _rates(rates: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
 
 def _times(buckets: dict[str, str]) -> dict[str, datetime]:
     return {queue: datetime.fromisoformat(at) for queue, at in buckets.items()}
+
+
+def _ends(pauses: dict[str, dict[str, Any]]) -> dict[str, datetime | None]:
+    ends = {queue: pause["until"] for queue, pause in pauses.items()}
+    return {queue: None if end == "infinity" else datetime.fromisoformat(end) for queue, end in ends.items()}
 
 
 def _by_set(turns: dict[str, int]) -> dict[frozenset[str], int]:

@@ -108,6 +108,8 @@ class TrialClaims:
             self.claim_domain.options(paused=False)
         if owner != "queue":
             self.claim_domain.options(paused_queues=Jsonb([]))
+        if owner not in {"tenant_queue", "hold"}:
+            self.claim_domain.options(run.scope_key, queue_pauses=None)
         kept = {"tenant": run.scope_key, "parent": run.turn}.get(owner)
         for scope in {run.scope_key, run.turn} - {kept}:
             self.claim_domain.options(scope, paused=False)

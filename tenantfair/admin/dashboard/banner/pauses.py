@@ -38,9 +38,16 @@ def tasks_paused(problem: Problem, links: Links) -> Alert:
 def tenants_paused(problem: Problem, links: Links) -> Alert:
     if problem.scope_key is not None and links.access.may_view(Partition):
         headline = _("The tenant %s is paused.") % scope_label(problem.scope_key)
+        if problem.name:
+            names = {"tenant": scope_label(problem.scope_key), "queues": problem.name}
+            headline = _("The tenant %(tenant)s is paused in %(queues)s.") % names
         remedy, url = _("Open the tenant"), links.tenant_page(problem.scope_key)
     else:
         text = ngettext("%s tenant is paused.", "%s tenants are paused.", int(problem.value))
+        if problem.name:
+            text = ngettext(
+                "%s tenant is paused in a queue.", "%s tenants are paused in a queue.", int(problem.value)
+            )
         headline = text % count_of(problem)
         remedy, url = _("Show paused tenants"), links.page(Partition, query="load=paused")
     detail = with_end(_origin(problem, links), problem.until, int(problem.value))

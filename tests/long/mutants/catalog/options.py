@@ -133,6 +133,26 @@ MUTANTS = (
         "claim/test_limits.py::test_nothing_starts_during_a_pause_and_everything_after_it[queue-queued]",
     ),
     Mutant(
+        "pause-tenant-in-queue",
+        "No run of a tenant starts in a queue in which it is paused.",
+        SqlFunction(
+            "tenantfair_queue_head", "tenantfair_resumes_at(p_pauses,", "tenantfair_resumes_at(NULL,"
+        ),
+        "policy/test_queue_pauses.py::test_only_the_tenants_runs_in_that_queue_wait",
+    ),
+    Mutant(
+        "pause-tenant-in-queue-admitted",
+        "A tenant's admitted runs do not start again in a queue in which it is paused.",
+        SqlFunction("tenantfair_tenant_candidates", "(p_tenant.queue_pauses,", "(NULL,"),
+        "policy/test_queue_pauses.py::test_runs_that_have_a_slot_wait_too",
+    ),
+    Mutant(
+        "hold-shortens-no-pause",
+        "A task's hold does not shorten a pause.",
+        SqlFunction("tenantfair_hold", "tenantfair_resumes_at(queue_pauses, p_queue) >= p_until", "false"),
+        "execution/test_holds.py::test_a_hold_does_not_end_an_operators_pause",
+    ),
+    Mutant(
         "own-queue-cap",
         "A tenant's own cap in a queue overrides the default.",
         SqlFunction("tenantfair_queue_cap", "(p_own -> p_queue)::integer", "NULL"),

@@ -202,31 +202,41 @@ def test_a_named_step_is_not_repeated_by_a_retry(recipes):
 
 
 @pytest.fixture
-def summaries():
+def refusals():
     with files_of("sharing/rates.md"):
-        recipe = sys.modules["shop.summaries"]
-        recipe.time = Mock()
-        yield recipe
+        yield
 
 
 @pytest.mark.parametrize(
-    ("header", "seconds"), [("5", 5), ("600", 60), ("0", 1), ("Fri, 01 Jan 2100 00:00:00 GMT", 30)]
+    ("header", "seconds"), [("5", 5), ("86400", 3600), ("0", 1), ("Fri, 01 Jan 2100 00:00:00 GMT", 30)]
 )
-def test_a_refused_run_waits_keeps_its_place_and_gives_up(summaries, header, seconds):
-    answers = {"huge": Mock(status_code=429, headers={"Retry-After": header}), "small": Mock(text="short")}
-    summaries.call_model = answers.get
-    policy.put_override("acme", 1)
-    huge, small = (summaries.summarize.using(tenant="acme").enqueue(text) for text in answers)
+def test_a_refused_account_waits_and_other_customers_go_on(refusals, header, seconds):
+    recipe = sys.modules["shop.contacts"]
+    refusal = Mock(status_code=429, headers={"Retry-After": header})
+    recipe.call_crm = Mock(side_effect=[refusal, *[Mock(text="saved")] * 4])
+    results = [recipe.push_contact.using(tenant=name).enqueue(1) for name in ["acme"] * 3 + ["globex"]]
 
-    assert [outcome.lease.args for outcome in drain(now="1m")] == [["huge"]] * 10 + [["small"]]
-    assert (runs.get(huge.id).state, runs.get(small.id).result) == ("failed", "short")
-    assert summaries.time.sleep.call_count == 9 * seconds
-    runs.retry(huge.id)
-    assert len(drain(now="2m")) == 10
+    refused, *later = drain(now="2h")
+
+    assert refused.wait() == timedelta(seconds=seconds)
+    assert [each.lease.tenant_id for each in later] == ["globex", "acme", "acme", "acme"]
+    assert later[1].lease.claimed_at - refused.lease.claimed_at >= refused.wait()
+    assert {runs.get(each.id).result for each in results} == {"saved"}
+
+
+def test_each_host_gets_three_calls_at_a_time(recipes):
+    policy.synchronize()
+    for host in ("a.example", "b.example"):
+        for page in range(20):
+            sys.modules["shop.crawling"].fetch.using(tenant="acme").enqueue(f"https://{host}/{page}")
+
+    leases = claim_due(40, allow_in_transaction=True).leases
+
+    assert Counter(lease.args[0].split("/")[2] for lease in leases) == {"a.example": 3, "b.example": 3}
 
 
 @pytest.mark.parametrize(("header", "seconds"), [("5", 5), ("Fri, 01 Jan 2100 00:00:00 GMT", 30)])
-def test_a_refused_run_is_retried_when_the_service_says(summaries, header, seconds):
+def test_a_refused_run_is_retried_when_the_service_says(refusals, header, seconds):
     recipe = sys.modules["shop.translations"]
     recipe.call_service = Mock(return_value=Mock(status_code=429, headers={"Retry-After": header}))
     recipe.translate.using(tenant="acme").enqueue("text")

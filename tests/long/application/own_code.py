@@ -18,7 +18,7 @@ def write_page(export_id, number):
     time.sleep(0.1)  # the work, so that a cancel can meet a running export
 
 
-def call_model(text):
+def call_service(text):
     wait_for_tokens(text["tokens"])
     return _send("/model", text)
 

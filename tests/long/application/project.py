@@ -20,7 +20,7 @@ OWN_CODE = {
     'TASKS["default"]["QUEUES"] += ["exports"]\nTENANTFAIR["QUEUE_CAPS"]["exports"] = 1',
     "tenancy": "from tests.long.application.own_code import account_of",
     "outbox": "from tests.long.application.own_code import post",
-    "summaries": "from tests.long.application.own_code import call_model",
+    "translations": "from tests.long.application.own_code import call_service",
     "exports": "from tests.long.application.own_code import write_page",
 }
 

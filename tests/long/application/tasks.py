@@ -2,7 +2,7 @@
 
 from shop.billing import record_usage
 from shop.exports import mark
-from shop.summaries import summarize
+from shop.translations import translate
 
 from tenantfair import task
 
@@ -10,8 +10,8 @@ FLOOD, CARELESS, BYSTANDER = "flood", "careless", "bystander"
 TOKENS = {FLOOD: 1_000, CARELESS: 100, BYSTANDER: 100}
 
 
-@task(queue_name="llm", takes_context=True, on_end=mark)
+@task(queue_name="llm", takes_context=True, on_end=mark, retry_limit=10)
 def digest(context, row_id):
     tokens = TOKENS[context.tenant_id]
-    summarize.call(context, {"row": row_id, "tokens": tokens})
+    translate.call({"row": row_id, "tokens": tokens})
     record_usage(context, tokens)

@@ -16,7 +16,7 @@ from tenantfair import metadata, policy, runs
 from tenantfair.core.task_options import MAX_RETRY_LIMIT
 from tenantfair.current.run_metadata import MAX_BYTES
 from tenantfair.db import Database
-from tenantfair.models import PeriodicTask, Run
+from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.runs.upkeep.expiring import expire_in_batches
 from tests.long.bystander.tasks import (
     LARGEST,
@@ -156,6 +156,14 @@ def fails(scene):
 def asks_for_retries_for_ever(scene):
     flood(THREADS, misbehave, "ask for a retry", retry_limit=MAX_RETRY_LIMIT)
     scene.until(of(NEIGHBOUR).filter(failures__gt=3).exists, "a run has come back several times")
+
+
+@row
+def is_refused_by_its_service(scene):
+    flood(scene.size, misbehave, "be refused", retry_limit=0)
+    held = Partition.objects.filter(pk=NEIGHBOUR, queue_pauses__default__held_for__gt=2.5)
+    scene.until(held.exists, "one hold has followed another")
+    assert not of(NEIGHBOUR).exclude(finished_at=None).exists()
 
 
 @row

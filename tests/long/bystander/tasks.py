@@ -6,6 +6,7 @@ import os
 import signal
 import threading
 import time
+from pathlib import Path
 from types import SimpleNamespace
 
 from asgiref.sync import sync_to_async
@@ -97,6 +98,8 @@ def misbehave(context, how):
                 raise ValueError
             case "ask for a retry":
                 raise RetryAfter(0)
+            case "be refused":
+                raise RetryAfter(1, hold=True)
             case "wait":
                 context.wait(timeout=0.01)
             case "yield":
@@ -112,6 +115,13 @@ def misbehave(context, how):
                 loop.close()
                 asyncio._set_running_loop(loop)  # as Playwright's `start()` does
         return context.snooze(delay="0s")
+
+
+@task(retry_limit=0)
+def call_service(answer):
+    """Read from a file for how long the service refuses. An empty file stands for success."""
+    if wait := Path(answer).read_text():
+        raise RetryAfter(wait, hold=True)
 
 
 @task(takes_context=True)

@@ -221,9 +221,13 @@ def safe_error_text(text: str, limit_bytes: int = ERROR_BYTES) -> str:
     return (head.decode("utf-8", "ignore") + _CUT + tail.decode("utf-8", "ignore"))[:limit_bytes]
 
 
-def error_record(exc: BaseException) -> dict[str, str]:
+def error_record(error: BaseException) -> dict[str, str]:
     """Return an exception's class path, its traceback and the time, as text that can always be stored."""
-    exc = bounded(exc)
+    return record_of_bounded(bounded(error))
+
+
+def record_of_bounded(exc: BaseException) -> dict[str, str]:
+    """Do the same for a result of `bounded()`, without examining it again."""
     kind = type(exc)
     try:
         summary = traceback.TracebackException.from_exception(exc, limit=-MAX_FRAMES, compact=True)

@@ -184,7 +184,7 @@ class TestRaising:
         def broken(error: BaseException) -> None:
             raise MemoryError
 
-        monkeypatch.setattr("tenantfair.core.errors.error_record", broken)
+        monkeypatch.setattr("tenantfair.core.errors.record_of_bounded", broken)
         lease = lease_on(tasks.fail)
 
         outcome = execute(lease)
@@ -787,3 +787,13 @@ def test_a_run_whose_task_is_gone_is_logged_four_times_in_its_first_two_hours(ca
         execute(lease._replace(abandons=abandons))
 
     assert [getattr(record, "event", "") for record in caplog.records].count("run_abandoned") == 4
+
+
+@pytest.mark.parametrize("failures", [0, 99])
+def test_a_failed_attempt_examines_its_exception_once(monkeypatch, failures):
+    examined = []
+    monkeypatch.setattr("tenantfair.core.errors.bounded", lambda error: examined.append(error) or error)
+
+    outcome = execute(lease_on(tasks.fail, failures=failures))
+
+    assert (type(outcome), len(examined)) == (Retry, 1)

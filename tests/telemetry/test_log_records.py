@@ -76,7 +76,7 @@ def run_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def run_unaccounted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(errors, "error_record", refuse)
+    monkeypatch.setattr(errors, "record_of_bounded", refuse)
     attempt_failed(monkeypatch)
 
 

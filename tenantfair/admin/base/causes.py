@@ -64,7 +64,7 @@ def causes(waits: Iterable[Wait], *, of_queues: bool = False) -> dict[Wait, Safe
 
 
 def stopping_text(inspection: policy.Inspection) -> str:
-    return _("%s cancelled and yet to stop") % number(inspection.stopping)
+    return _("%s yet to stop") % number(inspection.stopping)
 
 
 def _idle_slots(wait: Wait, owner: str, own: policy.Inspection) -> str:

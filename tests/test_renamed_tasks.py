@@ -7,6 +7,7 @@ import pytest
 from django.contrib import admin
 from django.core.management import call_command
 from django.db import connection, transaction
+from django.test.utils import CaptureQueriesContext
 
 from tenantfair import policy, runs, task, testing
 from tenantfair.admin.base.databases import admin_url
@@ -142,6 +143,25 @@ def test_a_pause_finds_former_paths_on_each_database_and_needs_none_that_is_down
     with down(east), pytest.raises(DatabasesUnavailable):
         policy.pause_task(remind)
     assert policy.get_default(using="default").paused_tasks == (NEW,)
+
+
+def test_the_admin_looks_for_former_paths_before_it_holds_up_the_claims(admin_client):
+    stock("scheduled", [MOVED])
+    url = admin_url(admin.site, "tenantfair_task_changelist")
+
+    with CaptureQueriesContext(connection) as queries:
+        admin_client.post(url, {"name": NEW, "_pause": "", "expected_version": 0})
+
+    assert set(policy.get_default().paused_tasks) == {NEW, MOVED}
+    sent = [query["sql"] for query in queries]
+    (read,) = (number for number, sql in enumerate(sent) if "jsonb_path_query" in sql)
+    assert read < min(number for number, sql in enumerate(sent) if "FOR NO KEY UPDATE" in sql)
+
+
+def test_a_test_finds_the_runs_of_every_path():
+    stock("queued")
+
+    assert [run.task_path for run in testing.enqueued(remind)] == [NEW, MOVED, RENAMED]
 
 
 def listed(client, **filters):

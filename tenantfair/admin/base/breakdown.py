@@ -32,6 +32,7 @@ from tenantfair.monitoring import Count, breakdown
 from tenantfair.monitoring.breakdown import Breakdown
 from tenantfair.monitoring.figures import LIVE_TENANTS
 from tenantfair.policy import DefaultPolicy
+from tenantfair.policy.domain import paths_to_pause
 
 LISTED: Final = 100
 
@@ -127,10 +128,12 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
         try:
             if form.is_valid():
                 require_option_support(access.using)
+                pauses_task = self.kind == "task" and form.switch and form.switch.is_paused
+                paths = paths_to_pause(name, access.using) if pauses_task else None
                 with locked_policy(access.using) as locked:
                     form.compare(named_pauses(self.kind, locked).get(name, Pause(self.kind, name, 0)))
                     if form.switch:
-                        form.switch.apply(form.pause)
+                        form.switch.apply(form.pause, task_paths=paths)
         except ValidationError as error:
             form.add_error(None, error)
         except InvalidOption as error:

@@ -21,6 +21,7 @@ from tenantfair.admin.base.theme import text_input
 from tenantfair.admin.base.versions import require_unchanged
 from tenantfair.core.display import printable
 from tenantfair.monitoring import origins
+from tenantfair.policy.domain import pause_paths
 
 _DOUBLE_CLICK: Final = timedelta(seconds=5)
 _FUNCTIONS: Final[dict[str, Any]] = {
@@ -57,12 +58,17 @@ class Switch:
             raise ValidationError(_("The pause in force is longer. To shorten it, resume first."), "longer")
         return True
 
-    def apply(self, pause: Pause, version: int | None = None) -> int:
-        """Call `tenantfair.policy`, which compares `version` if it is given, and return the new version."""
-        name = [] if pause.kind == "domain" else [pause.name]
+    def apply(self, pause: Pause, version: int | None = None, task_paths: set[str] | None = None) -> int:
+        """Call `tenantfair.policy`, which compares `version` if it is given, and return the new version.
+
+        `task_paths` are the paths of the task to pause, if the caller has read them already.
+        """
+        name: list[Any] = [] if pause.kind == "domain" else [pause.name]
         until = {"until": self.length} if self.length else {}
         in_queue = {} if self.queue is None else {"queue": self.queue}
         write = _FUNCTIONS[pause.kind][self.is_paused]
+        if task_paths:
+            write, name = pause_paths, [task_paths]
         written = write(*name, expected_version=version, using=current_alias(), **until, **in_queue)
         if self.reason or (self.is_paused and pause.is_paused):
             subject = {pause.kind: pause.name} if pause.kind in {"queue", "task"} else in_queue

@@ -75,11 +75,17 @@ def turns_for_loop(aliases: Iterable[str]) -> Turns:
     return Turns(size, keeps_room=settings.has_tenants)
 
 
+def discard() -> None:
+    """Close the pools with their threads. Django opens a new one when it needs a connection."""
+    for alias in pooled_aliases():
+        internals.discard_pool(connections[alias], _CLOSING_SECONDS)
+
+
 def open_on_demand() -> None:
     """Close the pools, and let new ones begin empty. For task processes."""
+    discard()
     for alias in pooled_aliases():
         options = connections.settings[alias]["OPTIONS"]
-        internals.discard_pool(connections[alias], _CLOSING_SECONDS)
         size = _stated_size(stated := options["pool"]) or _DEFAULT_SIZE
         # An idle process gives its session up, because the task of another may be waiting for that place.
         sizes = {"min_size": 0, "max_size": size, "max_idle": IDLE_SECONDS}

@@ -25,6 +25,14 @@ def warning(config: WorkerConfig) -> str | None:
             " runs can take them all. Pass --reserve 1 with at least two threads, or --reserve 0 to accept it"
         )
     capacity = read_capacity(config.using)
+    for name, limit in config.settings.queue_limits.items():
+        cap, lent = limit.get("cap"), capacity.unreserved(name)
+        if cap and 0 < lent <= cap and any(each.queues != {name} for each in capacity.serving(name)):
+            return (
+                f"QUEUE_LIMITS allows {cap} runs in {name!r}, and its live workers have {lent} unreserved"
+                " threads, so their other queues can wait for those runs. Lower the cap, or raise the"
+                " concurrency"
+            )
     for queue in config.queues or (None,):
         most = min(largest, json.loads(queue_caps).get(queue, largest))
         threads = sum(worker.threads for worker in capacity.serving(queue))

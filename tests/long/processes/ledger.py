@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 from collections import defaultdict
 from collections.abc import Iterator
@@ -22,7 +23,20 @@ VARIABLE = "PROCESS_LEDGER"
 
 def is_isolated(pid: int | str = "self") -> bool:
     """Return whether the process is a task process, or one that forks those."""
-    return b"TENANTFAIR_PROCESS=task:" in Path(f"/proc/{pid}/environ").read_bytes()
+    pid = os.getpid() if pid == "self" else pid
+    found = re.search(rb"TENANTFAIR_PROCESS=(\w+):\d+:(\d+)", Path(f"/proc/{pid}/environ").read_bytes())
+    # A fork of the worker has its environment, but another parent and a session of its own.
+    return bool(found) and (
+        found[1] == b"task"
+        or (int(found[2]) != parent_of(pid) and os.getsid(pid) == pid and _descends_from(pid, int(found[2])))
+    )
+
+
+def _descends_from(pid: int, ancestor: int) -> bool:
+    """Return False for a worker whose supervisor has died."""
+    while pid > 1 and pid != ancestor:
+        pid = parent_of(pid)
+    return pid == ancestor
 
 
 def parent_of(pid: int) -> int:

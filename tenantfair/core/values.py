@@ -147,14 +147,19 @@ def require_listed_queue(name: str, queues: Collection[str], alias: str) -> None
     if queues and name not in queues:
         raise InvalidRun(
             f"Queue {name!r} is not valid for backend. Correct the name, or set"
-            f" TASKS[{alias!r}]['QUEUES'] = {[*sorted(queues, key=str), name]}"
+            f" TASKS[{alias!r}]['QUEUES'] = {[*sorted(map(queue_text, queues)), name]}"
         )
 
 
 def listed_queues() -> set[str]:
     """Return the queues that the entries of TASKS name, without loading a backend."""
     lists = (entry.get("QUEUES", ["default"]) for entry in task_backends.settings.values())
-    return {str(name) for names in lists for name in names}
+    return {queue_text(name) for names in lists for name in names}
+
+
+def queue_text(name: object) -> str:
+    """Return a queue's name as a plain string. For a member of an Enum, that is its value."""
+    return str.__str__(name) if isinstance(name, str) else str(name)
 
 
 def queue_problem(name: str) -> str | None:

@@ -3,6 +3,7 @@
 import time
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 
 from tests.benchmarks import workers
 from tests.benchmarks.fairness import THREADS
@@ -109,3 +110,30 @@ def _growth_row(what, sizes, needs):
 
 def _listed(megabytes):
     return ", ".join(f"{kind} {size:,.0f}" for kind, size in megabytes.items()) + " MB"
+
+
+def beside_celerys_worker(bench, broker):
+    """Compare the default workers of a large Celery project: their memory, and what their start costs."""
+    clients = bench.celery("celery_heavy", "tenantfair://"), bench.celery("celery_heavy", broker)
+    (sizes, times), (their_sizes, their_times) = workers.compare(
+        bench, *(partial(_start_and_work, bench, client) for client in clients)
+    )
+    name = "celery worker -c 8"
+    yield ratio("a large project's worker, after 500 tasks", sizes, name, their_sizes, "MB", at_most=0.5)
+    yield ratio("CPU time until its first task", times, name, their_times, "s", at_most=1.2)
+
+
+def _start_and_work(bench, client):
+    log, runs = Path(client.environment["BENCH_STARTS"]), bench.size(500, least=16)
+    log.write_text("")
+    client.enqueue_backlog(1)
+    with bench.scope():
+        worker = bench.beside(client)
+        worker.ping()
+        before = worker.cpu_seconds()
+        worker.send("work")
+        workers.read_log(log, 1, worker)
+        seconds = worker.cpu_seconds() - before
+        client.enqueue_backlog(runs)
+        workers.read_log(log, runs + 1, worker)
+        return _settled(worker), seconds

@@ -166,6 +166,7 @@ WORKLOADS = {
     "fairness": lambda bench: fairness.compare(bench, start_redis(bench)),
     "wide-peers": wide.beside_procrastinate,
     "memory": lambda bench: memory.compare(bench, start_redis(bench)),
+    "celery-size": lambda bench: memory.beside_celerys_worker(bench, start_redis(bench)),
     "queries": queries,
     "ageing": ageing.beside_procrastinate,
     "locks": locks,

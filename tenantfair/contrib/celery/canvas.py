@@ -28,6 +28,30 @@ def steps(signatures: _Signatures, *, members: bool = False) -> Iterator[Mapping
         yield from steps(signature.get("options", {}).get("chain"), members=members)
 
 
+def with_followers(signatures: Any, is_followed: bool = False) -> Iterator[tuple[Mapping[str, Any], bool]]:
+    """Yield every single task in the signatures and their links, each with whether another follows it."""
+    for signature in [signatures] if isinstance(signatures, Mapping) else signatures or ():
+        options, parts = signature.get("options", {}), signature.get("kwargs", {})
+        is_awaited = is_followed or any(options.get(name) for name in ("link", "chain", "chord"))
+        match signature.get("subtask_type"):
+            case "chain":
+                yield from with_followers(parts["tasks"][:-1], True)
+                yield from with_followers(parts["tasks"][-1:], is_awaited)
+            case "group":
+                yield from with_followers(parts["tasks"], is_awaited)
+            case "chord":
+                yield from with_followers(parts["header"], True)
+                yield from with_followers(parts.get("body"), is_awaited)
+            case _:
+                yield signature, is_awaited
+        # The rest of a chain is a stack, so its first item comes last.
+        rest = options.get("chain") or ()
+        yield from with_followers(rest[1:], True)
+        yield from with_followers(rest[:1], is_followed)
+        yield from with_followers(options.get("link"))
+        yield from with_followers(options.get("link_error"))
+
+
 def last_part(signature: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the single task or the group with which a signature ends."""
     match signature.get("subtask_type"):

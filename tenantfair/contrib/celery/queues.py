@@ -9,13 +9,15 @@ from typing import Any
 from celery import Celery, Task
 from celery.app.routes import MapRoute
 
+from tenantfair.core.values import queue_text
+
 
 def declared_queues(app: Celery, tasks: Iterable[Task]) -> set[str]:
     """Return the queues of `task_queues` or else the default one, and those of the routes and the tasks."""
     conf = app.conf
     named = [*(conf.task_queues or [conf.task_default_queue]), *_routed_queues(conf.task_routes)]
     named += [getattr(task, "queue", None) for task in tasks]
-    return {str(getattr(queue, "name", queue)) for queue in named if queue}
+    return {_name(queue) for queue in named if queue}
 
 
 def known_queue(app: Celery, task: Task) -> str | None:
@@ -24,7 +26,12 @@ def known_queue(app: Celery, task: Task) -> str | None:
         if (route := known_route(app, task)) is None:
             return None
         queue = route.get("queue") or app.conf.task_default_queue
-    return str(getattr(queue, "name", queue))
+    return _name(queue)
+
+
+def _name(queue: object) -> str:
+    # A member of an Enum has a `name` too, which is not the queue's.
+    return queue_text(queue if isinstance(queue, str) else getattr(queue, "name", queue))
 
 
 def known_route(app: Celery, task: Task) -> Mapping[str, Any] | None:

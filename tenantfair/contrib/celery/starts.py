@@ -36,6 +36,7 @@ MARK: Final = "began_after"
 FAILED: Final = "failed_after"
 # These of Celery's own tasks call the project's. The others are safe to repeat.
 _CALLING: Final = ("celery.map", "celery.starmap")
+_PROCESS_DIED: Final = "tenantfair.exceptions.ProcessDied"
 _DELAY: Final = timedelta(seconds=1)
 
 
@@ -52,16 +53,27 @@ def mark(lease: Lease) -> dict[str, Any]:
 def refuse_second(task: Task, context: RunContext) -> None:
     """Raise `WorkerLostError` if the task has begun before, and may not begin again."""
     state, lease = context.state or {}, context.running.lease
-    if MARK not in state or may_repeat(task):
+    if MARK not in state or not _needs_mark(task):
         return
+    death = _process_death(lease)
+    if task.acks_late and death is None:
+        return  # a broker would deliver it again. Only a worker that loses a child counts a retry.
     # A failure was stored since, and only an operator's retry resets their count.
     if lease.failures or last_failed_at(lease) in (None, state[MARK]):
-        raise WorkerLostError("the task had begun, and without acks_late it does not start again")
+        rule = "" if task.acks_late else ", and without acks_late it does not start again"
+        raise WorkerLostError(f"the task had begun{rule}" + (f": {death}" if death else ""))
+
+
+def _process_death(lease: Lease) -> str | None:
+    """Return how the task's own process has died, if that is the last that went wrong with the run."""
+    last = lease.errors[-1] if lease.errors else {}
+    is_death = last.get("exception_class_path") == _PROCESS_DIED
+    return str(last.get("traceback", "")).removeprefix(f"{_PROCESS_DIED}: ") if is_death else None
 
 
 def note_first(task: Task, context: RunContext) -> None:
     """Commit the mark, or else end the attempt."""
-    if may_repeat(task):
+    if not _needs_mark(task):
         return
     lease, kept = context.running.lease, own_connections()
     try:
@@ -109,7 +121,12 @@ def may_repeat(task: Task) -> bool:
     """Return whether the task simply starts again if it is cut off."""
     if task.name.startswith("celery.") and task.name not in _CALLING:
         return True
-    return bool(task.acks_late) and not retries_losses(task)
+    return bool(task.acks_late)
+
+
+def _needs_mark(task: Task) -> bool:
+    """Return whether the next attempt has to know that this one has begun."""
+    return not may_repeat(task) or (retries_losses(task) and not task.name.startswith("celery."))
 
 
 def retries_losses(task: Task) -> bool:

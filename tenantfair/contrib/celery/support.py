@@ -13,7 +13,7 @@ from celery import Celery, Task
 from celery.app.defaults import DEFAULTS
 
 from tenantfair.conf import get_settings
-from tenantfair.contrib.celery import batches
+from tenantfair.contrib.celery import batches, own_options, starts
 from tenantfair.contrib.celery.options import URL
 from tenantfair.frameworks import default_pool
 
@@ -32,6 +32,18 @@ def _is_changed_without_retention(conf: Any, name: str) -> bool:
 
 def _is_off_with_acks_late(task: Task, name: str) -> bool:
     return bool(task.acks_late) and getattr(task, name, None) is False
+
+
+def _is_unset_with_acks_late(task: Task, name: str) -> bool:
+    return bool(task.acks_late) and not (getattr(task, name, None) or starts.retries_losses(task))
+
+
+def _is_changed_with_our_backend(conf: Any, name: str) -> bool:
+    return _is_changed(conf, name) and conf.result_backend == URL
+
+
+def _is_set_without_autoretry(task: Task, name: str) -> bool:
+    return bool(getattr(task, name, None)) and not getattr(task, "autoretry_for", None)
 
 
 def _is_replaced(task: Task, name: str) -> bool:
@@ -55,8 +67,13 @@ ROWS: Final = (
     Row(
         "task_reject_on_worker_lost",
         "reject_on_worker_lost",
-        "With acks_late, a dead worker's task starts again. Make it safe to repeat.",
-        _is_off_with_acks_late,
+        "With acks_late, a dead worker's task starts again. Make it safe to repeat, and set this to True.",
+        _is_unset_with_acks_late,
+    ),
+    Row(
+        "worker_deduplicate_successful_tasks",
+        hint="A task that is killed in on_success starts again, unless another backend has its result.",
+        is_used=_is_changed_with_our_backend,
     ),
     Row(
         "task_acks_on_failure_or_timeout task_acks_on_failure task_acks_on_timeout",
@@ -64,6 +81,17 @@ ROWS: Final = (
         "A failure or a hard time limit is final. Call retry(), also at a soft limit.",
         _is_off_with_acks_late,
     ),
+    # These are options of tenantfair's own tasks.
+    Row("", "retry_limit retry_on", "Use max_retries and autoretry_for.", own_options.is_given),
+    Row(
+        "",
+        "retry_backoff",
+        "It needs autoretry_for. Otherwise pass a countdown.",
+        _is_set_without_autoretry,
+    ),
+    Row("", "timeout", "Use time_limit.", own_options.is_given),
+    Row("", "isolated", "Use worker_max_tasks_per_child, or rewrite the task.", own_options.is_given),
+    Row("", "on_end", "Use the hook after_return, or link and link_error.", own_options.is_given),
     Row("", "Request Strategy", "Use the task's hooks, such as on_failure.", _is_replaced),
     Row(
         "result_expires result_chord_expires result_failure_expires",

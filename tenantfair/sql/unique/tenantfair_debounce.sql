@@ -27,10 +27,16 @@ BEGIN
         UPDATE tenantfair_run
         SET
             status = 'cancelled', wake_at = NULL, finished_at = clock_timestamp(), updated_at = clock_timestamp(),
-            errors = '[{
-                "exception_class_path": "tenantfair.exceptions.RunSuperseded",
-                "traceback": "tenantfair.exceptions.RunSuperseded: another run with the same key does the work"
-            }]'
+            errors = pg_catalog.jsonb_build_array(jsonb_strip_nulls(pg_catalog.jsonb_build_object(
+                'exception_class_path', 'tenantfair.exceptions.RunSuperseded',
+                'traceback', 'tenantfair.exceptions.RunSuperseded: another run with the same key does the work',
+                -- Unknown if an open transaction has the key.
+                'absorbed_by', (
+                    SELECT run_id FROM tenantfair_run
+                    WHERE unique_key = NEW.unique_key AND scope_key = NEW.scope_key AND task_path = NEW.task_path
+                        AND finished_at IS NULL
+                )
+            )))
         WHERE id = NEW.keyless_run;
     END IF;
     RETURN NULL;

@@ -10,7 +10,7 @@ from django.core.exceptions import ImproperlyConfigured
 from tenantfair import frameworks
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import task_backends
-from tenantfair.core.values import listed_queues
+from tenantfair.core.values import listed_queues, queue_text
 from tenantfair.exceptions import ConfigurationError
 
 
@@ -68,4 +68,4 @@ def _of_backends() -> set[str]:
             f"--exclude-queue needs declared queues: list them in TASKS[{unlisted[0]!r}]['QUEUES'],"
             " or use --queue"
         )
-    return {str(name) for backend in ours for name in backend.queues}
+    return {queue_text(name) for backend in ours for name in backend.queues}

@@ -27,7 +27,11 @@ def warning(config: WorkerConfig) -> str | None:
     capacity = read_capacity(config.using)
     for name, limit in config.settings.queue_limits.items():
         cap, lent = limit.get("cap"), capacity.unreserved(name)
-        if cap and 0 < lent <= cap and any(each.queues != {name} for each in capacity.serving(name)):
+        if (
+            cap
+            and 0 < lent <= cap
+            and any(each.queues != frozenset([name]) for each in capacity.serving(name))
+        ):
             return (
                 f"QUEUE_LIMITS allows {cap} runs in {name!r}, and its live workers have {lent} unreserved"
                 " threads, so their other queues can wait for those runs. Lower the cap, or raise the"

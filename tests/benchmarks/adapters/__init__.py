@@ -108,7 +108,7 @@ def timed(function, *args, **kwargs):
     return 1000 * (time.perf_counter() - began), result
 
 
-def setup_django(app=None, backend=None, **more):
+def setup_django(app=None, backend=None, others=(), **more):
     if settings.configured:  # a worker imports the adapter for its tasks
         return
     url = conninfo_to_dict(URL)
@@ -119,7 +119,7 @@ def setup_django(app=None, backend=None, **more):
     backport = "django_tasks" if django.VERSION < (6,) else None
     chosen = dict(
         DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", **database}},
-        INSTALLED_APPS=[name for name in ("django.contrib.contenttypes", backport, app) if name],
+        INSTALLED_APPS=[name for name in ("django.contrib.contenttypes", backport, app, *others) if name],
         SECRET_KEY="only for benchmarks",
         **more,
     )

@@ -81,6 +81,7 @@ def test_a_setting_that_does_not_work_as_before_is_reported(conf, name, value, e
     [("acks_on_timeout", False), ("reject_on_worker_lost", False), ("Request", "shop.requests:Request")],
 )
 def test_an_option_of_a_task_without_effect_is_reported(monkeypatch, name, value):
+    monkeypatch.setattr(note, "reject_on_worker_lost", True)
     monkeypatch.setattr(note, name, value, raising=False)
     monkeypatch.setattr(note, "acks_late", True)
     assert ids() == ["W203"]

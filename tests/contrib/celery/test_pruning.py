@@ -29,7 +29,7 @@ MEMBERS = {
 
 
 def prune():
-    runs.prune(older_than=timedelta(0))
+    runs.prune(older_than=timedelta(0), tenant_id=runs.ALL_TENANTS)
 
 
 def prune_only(status):

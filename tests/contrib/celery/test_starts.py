@@ -131,12 +131,32 @@ def retrying(monkeypatch):
     monkeypatch.setattr(charge, "on_retry", lambda error, *_: calls.append(f"retry {type(error).__name__}"))
 
 
-@every_loss
-@pytest.mark.parametrize("acks_late", [False, True])
-def test_with_retry_on_worker_lost_a_loss_is_a_retry(lose, acks_late, retrying, monkeypatch):
+@pytest.mark.parametrize("loss", [loss for loss in LOSSES if loss != "a crash"])
+def test_with_acks_late_only_the_death_of_its_own_process_counts_as_a_retry(loss, retrying, monkeypatch):
+    monkeypatch.setattr(charge, "acks_late", True)
+    monkeypatch.setattr(charge, "max_retries", 0)
+    result = charge.delay()
+    LOSSES[loss](begun())
+    work()
+    assert (result.state, calls) == ("SUCCESS", ["charge", "charge"])
+
+
+def test_the_error_of_a_killed_task_names_the_signal():
+    result = charge.delay()
+    text = f"{DIED['exception_class_path']}: the task's process was killed by signal 9 (SIGKILL)"
+    runs.finish([runs.Crashed(begun(), DIED | {"traceback": text})])
+    work()
+    with pytest.raises(
+        WorkerLostError, match=r"again: the task's process was killed by signal 9 \(SIGKILL\)$"
+    ):
+        result.get()
+
+
+@pytest.mark.parametrize(("loss", "acks_late"), [*((loss, False) for loss in LOSSES), ("a crash", True)])
+def test_with_retry_on_worker_lost_a_loss_is_a_retry(loss, acks_late, retrying, monkeypatch):
     monkeypatch.setattr(charge, "acks_late", acks_late)
     result = charge.delay()
-    lose(begun())
+    LOSSES[loss](begun())
     work()
     assert (result.state, runs.get(result.id).state) == ("RETRY", "scheduled")
     work()
@@ -341,7 +361,7 @@ def outlast():
         pass
 
 
-@app.task(name="loop", acks_late=True)
+@app.task(name="loop", acks_late=True, reject_on_worker_lost=True)
 def loop():
     calls[1].set()
     while not calls[2].wait(0.01):

@@ -41,7 +41,13 @@ def reported(**conf):
 
 
 def test_celerys_defaults_are_not_reported():
-    assert reported() == reported(task_acks_late=True) == []
+    assert reported() == reported(task_acks_late=True, task_reject_on_worker_lost=True) == []
+
+
+def test_acks_late_alone_is_reported_because_celery_would_not_repeat_a_crashed_task():
+    (hint,) = reported(task_acks_late=True)
+
+    assert "a dead worker's task starts again" in hint
 
 
 @pytest.mark.parametrize(
@@ -56,4 +62,6 @@ def test_celerys_defaults_are_not_reported():
 def test_each_reported_setting_is_reported_once_it_is_changed(settings, name, row):
     settings.TENANTFAIR = settings.TENANTFAIR | {"POOL": "threads"}
 
-    assert reported(task_acks_late=True, **{name: False if row.options else 7}) == [row.hint]
+    late = {"task_acks_late": True, "task_reject_on_worker_lost": True}
+
+    assert reported(**late | {name: False if row.options else 7}) == [row.hint]

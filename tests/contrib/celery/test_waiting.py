@@ -51,7 +51,7 @@ def test_a_poll_reads_no_more_of_a_large_group_than_of_a_small_one(kind, monkeyp
 def test_a_task_that_is_pruned_or_rolled_back_is_not_awaited():
     pruned = echo.delay(1)
     drain()
-    runs.prune(older_than=timedelta(0))
+    runs.prune(older_than=timedelta(0), tenant_id=runs.ALL_TENANTS)
     with transaction.atomic():
         undone = echo.delay(1)
         transaction.set_rollback(True)

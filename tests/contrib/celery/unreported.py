@@ -20,10 +20,10 @@ HONOURED = (
         " task_default_exchange_type task_default_queue task_default_routing_key task_eager_propagates"
         " task_ignore_result task_inherit_parent_priority task_queues task_remote_tracebacks"
         " task_repr_maxlevels task_routes task_serializer task_store_eager_result"
-        " task_store_errors_even_if_ignored task_track_started worker_deduplicate_successful_tasks",
+        " task_store_errors_even_if_ignored task_track_started",
         "name typing abstract backend queue exchange routing_key serializer compression ignore_result"
         " store_eager_result store_errors_even_if_ignored track_started trail resultrepr_maxsize max_retries"
-        " default_retry_delay autoretry_for dont_autoretry_for retry_kwargs retry_backoff retry_backoff_max"
+        " default_retry_delay autoretry_for dont_autoretry_for retry_kwargs retry_backoff_max"
         " retry_jitter override_max_retries",
     ),
     # By the result backend that they are meant for

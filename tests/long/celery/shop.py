@@ -13,7 +13,7 @@ def tenant_of(name, args, kwargs):
     return None if name == total.name else args[0]
 
 
-@app.task(name="shop.book", acks_late=True)
+@app.task(name="shop.book", acks_late=True, reject_on_worker_lost=True)
 def book(customer, number, gate=None):
     ledger.append({"event": "start", "tenant": customer, "number": number})
     if gate:

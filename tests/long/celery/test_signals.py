@@ -93,6 +93,7 @@ def test_the_end_is_announced_after_the_last_task_of_the_reserve(stage):
     stage.enqueue("hold", str(first), count=2)
     worker = stage.start_worker()
     until(lambda: len(stage.ledger.events("start")) == 2, "the lender is full")
+    worker.until_said("reserved thread")
     stage.until_started(*stage.enqueue("hold", str(last), tenant="quiet"))
 
     worker.signal(signal.SIGTERM)

@@ -80,7 +80,7 @@ def quiet():
     note("quiet")
 
 
-@app.task(name="member", bind=True, acks_late=True)
+@app.task(name="member", bind=True, acks_late=True, reject_on_worker_lost=True)
 def member(self, number, kills_worker=False):
     if kills_worker and not self.request.delivery_info["redelivered"]:
         os.kill(os.getpid(), signal.SIGKILL)
@@ -130,7 +130,7 @@ def charge(self, seconds, gate=None):
     _work(self, seconds, gate)
 
 
-@app.task(name="repeatable", bind=True, acks_late=True)
+@app.task(name="repeatable", bind=True, acks_late=True, reject_on_worker_lost=True)
 def repeatable(self, seconds, gate=None):
     _work(self, seconds, gate)
 

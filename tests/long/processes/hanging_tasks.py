@@ -43,7 +43,7 @@ async def blocking(password):
     send_mail(password)
 
 
-@app.task(name="mail", acks_late=True)
+@app.task(name="mail", acks_late=True, reject_on_worker_lost=True)
 def mail(password):
     send_mail(password)
 

@@ -46,7 +46,7 @@ async def mail_query_and_await(count, folder):
             await asyncio.sleep(0.1)
 
 
-@app.task(name="mail_and_query", acks_late=True)
+@app.task(name="mail_and_query", acks_late=True, reject_on_worker_lost=True)
 def mail_and_query_in_celery():
     note("mail")
     Run.objects.exists()

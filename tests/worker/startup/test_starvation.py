@@ -103,3 +103,19 @@ def test_the_weights_in_use_are_compared_with_the_reserve(settings, reserve, bus
     warning = starvation.warning(Worker(concurrency=20, reserve=reserve).config)
 
     assert f"entitle tenants to {threads} threads" in warning if threads else warning is None
+
+
+@pytest.mark.parametrize(
+    ("cap", "queues", "is_told"),
+    [(7, None, True), (6, None, False), (7, ["slow"], False), (7, ["slow", "mail"], True)],
+)
+def test_a_queues_shared_cap_must_leave_an_unreserved_thread_to_other_queues(settings, cap, queues, is_told):
+    settings.TENANTFAIR = SLOTS | {"QUEUE_LIMITS": {"slow": {"cap": cap}}}
+    policy.synchronize()
+    report_worker(threads=8, reserve=1, queues=queues)
+
+    warning = starvation.warning(Worker(concurrency=8, queues=queues).config)
+
+    assert (
+        f"allows {cap} runs in 'slow', and its live workers have 7" in warning if is_told else warning is None
+    )

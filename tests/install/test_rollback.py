@@ -127,6 +127,21 @@ def test_its_workers_finish_runs_with_metadata_and_leave_it(old, alias):
     assert list(found) == [("completed", each) for each in given]
 
 
+def test_its_workers_keep_a_tenants_pause_in_a_queue(old, alias):
+    rows = Run.objects.using(alias)
+    policy.pause("a", queue="default", using=alias)
+    for tenant in "ab":
+        rows.create(tenant_id=tenant, task_path=f"{LAST_SITE}.echo", args=[1], wake_at=Now())
+
+    old("succeed", "tenantfair_worker --batch")
+
+    assert dict(rows.filter(tenant_id__in="ab").values_list("tenant_id", "status")) == {
+        "a": "running",
+        "b": "completed",
+    }
+    old("succeed", "tenantfair_explain --tenant a")
+
+
 def test_rolling_forward_needs_no_migration_and_finishes_what_it_has_left(old, new):
     sent = old("populate")
 

@@ -94,6 +94,7 @@ def test_it_needs_its_own_permission_and_that_to_view(operator):
     "limit",
     [
         lambda: policy.pause("acme"),
+        lambda: policy.pause("acme", queue="default"),
         lambda: policy.put_override("acme", 2),
         lambda: policy.configure("acme", rate="1/m"),
     ],

@@ -99,6 +99,18 @@ def test_a_stage_overtakes_any_queue_but_another_that_is_held_back(settings, que
     assert (row("next").wake_at < row("later").wake_at) is overtakes
 
 
+@pytest.mark.parametrize(("paused", "overtakes"), [("mail", False), ("sync", True)])
+def test_nor_does_it_overtake_a_queue_in_which_its_tenant_is_paused(settings, paused, overtakes):
+    settings.TASKS = {"default": {**settings.TASKS["default"], "QUEUES": []}}
+    batch_of("a", then=[named("next")])
+    (lease,) = claim().leases
+    runs.enqueue_many([named("later", tenant_id="acme", queue_name="mail")])
+    policy.pause("acme", queue=paused)
+    complete(lease)
+
+    assert (row("next").wake_at < row("later").wake_at) is overtakes
+
+
 def test_stages_take_no_turn_from_another_tenant():
     batch_of("a", then=[named("b"), named("c")])
     batch_of("d", then=[])

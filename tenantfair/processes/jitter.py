@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import random
 from typing import Final
 
 # Not the module's own generator, which a project or a task may seed alike in every process.
 source: Final = random.Random()  # noqa: S311 - no secret
+if hasattr(os, "register_at_fork"):
+    # Otherwise all forked task processes would draw the same back-offs.
+    os.register_at_fork(after_in_child=source.seed)
 
 
 def jittered(seconds: float, *, spread: float = 0.25) -> float:

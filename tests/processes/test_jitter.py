@@ -1,6 +1,8 @@
 """Each timer of a worker has jitter, so that workers do not stay in step after a stall."""
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -105,3 +107,15 @@ def test_jitter_has_one_source():
     ]
 
     assert sorted(users) == ["jitter.py"]
+
+
+def test_forks_draw_different_numbers():
+    program = (
+        "import os\n"
+        "from tenantfair.processes.jitter import jittered\n"
+        "os.fork()\n"
+        "os.write(1, b'%r ' % jittered(1))"
+    )
+    first, second = subprocess.check_output([sys.executable, "-c", program], timeout=60).split()
+
+    assert first != second

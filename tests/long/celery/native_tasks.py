@@ -25,3 +25,8 @@ def kinds():
 @task(timeout=0.5, retry_limit=0)
 def oversleep():
     time.sleep(90)
+
+
+@task
+def starts_daemons():
+    return threading.Thread().daemon

@@ -100,3 +100,9 @@ def test_such_a_task_that_sleeps_past_its_limit_ends_with_its_process(stage):
 
     assert error["exception_class_path"] == "tenantfair.exceptions.TaskTimeout"
     assert run(stage, "upload", "globex")["result"] == "globex"
+
+
+def test_the_threads_of_such_a_task_are_no_daemons(stage):
+    stage.start_worker("--concurrency=1")
+
+    assert run(stage, "starts_daemons")["result"] is False

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 from celery import Celery
+from kombu.exceptions import KombuError
 
 from tenantfair.contrib.celery import canvas, current, options, own_options
 from tenantfair.contrib.celery.exceptions import NotSupported
 from tenantfair.contrib.celery.messages import Message
+
+# These of Celery's own tasks call another task's function themselves, many times in one run.
+_CALLING: Final = ("celery.map", "celery.starmap", "celery.chunks")
 
 
 def require_fit(app: Celery, message: Message) -> None:
     """Raise `NotSupported` if a key of this task, or of one that is to follow it, would do harm."""
     attempt = current.attempt.get()
     # The members' messages have carried a chord's body, so that has been examined.
-    if not own_options.are_keys_used(app) or message.is_join or (attempt and attempt.message.is_join):
+    if not own_options.are_used(app) or message.is_join or (attempt and attempt.message.is_join):
         return
     is_replacement = attempt is not None and message.nesting > attempt.message.nesting
     if current.of_task(message.task_id) and not is_replacement:
@@ -24,6 +28,8 @@ def require_fit(app: Celery, message: Message) -> None:
     signatures = _signatures(app, message)
     for step, is_followed in canvas.with_followers(signatures):
         _require_step_fits(step, own_options.find(app, step["task"]), is_followed=is_followed)
+        if step["task"] in _CALLING:
+            _require_plain(app, step.get("kwargs", {}).get("task"))
     if attempt is not None and is_replacement:
         _require_replacement_fits(app, attempt, message, signatures)
 
@@ -42,11 +48,23 @@ def takes_lock(task: object) -> bool:
 
 def _signatures(app: Celery, message: Message) -> list[Mapping[str, Any]]:
     """Return the message as a signature, and the body of its chord if it has one."""
-    embedded = message.decode(app)[2]
+    try:
+        _, kwargs, embedded = message.decode(app)
+    except KombuError:  # the app need not accept what it sends
+        kwargs, embedded = {}, {}
     given = {name: message.headers.get(name) for name in ("eta", "ignore_result")}
     given |= {"link": embedded.get("callbacks"), "link_error": embedded.get("errbacks")}
     given |= {"chain": embedded.get("chain"), "chord": (body := embedded.get("chord"))}
-    return [{"task": message.name, "options": given | {"task_id": message.task_id}}, *filter(None, [body])]
+    own = {"task": message.name, "kwargs": kwargs, "options": given | {"task_id": message.task_id}}
+    return [own, *filter(None, [body])]
+
+
+def _require_plain(app: Celery, called: Mapping[str, Any] | None) -> None:
+    if called and own_options.has_any(own_options.find(app, name := called["task"])):
+        raise NotSupported(
+            f"{name} has a key or a tenant option, which map(), starmap() and chunks() would ignore:"
+            " send a group of its calls"
+        )
 
 
 def _require_step_fits(step: Mapping[str, Any], task: Any, *, is_followed: bool) -> None:

@@ -32,6 +32,10 @@ def task_with_options(name: str, task: object) -> CeleryTask:
     return task_named(name, **_options_of(kind))
 
 
+def has_any(task: object) -> bool:
+    return any(is_given(task, name) for name in NAMES)
+
+
 def has_key(task: object) -> bool:
     return is_given(task, "unique_key") or is_given(task, "serial_key")
 
@@ -44,14 +48,14 @@ def find(app: Celery, name: str) -> object | None:
     return task
 
 
-def are_keys_used(app: Celery) -> bool:
-    """Return whether any task that this process knows has a key."""
-    return _are_keys_used(app, len(app.tasks))
+def are_used(app: Celery) -> bool:
+    """Return whether any task that this process knows has one of the options."""
+    return _are_used(app, len(app.tasks))
 
 
 @lru_cache(maxsize=1)
-def _are_keys_used(app: Celery, _: int) -> bool:
-    return any(map(has_key, list(app.tasks.values())))
+def _are_used(app: Celery, _: int) -> bool:
+    return any(map(has_any, list(app.tasks.values())))
 
 
 def _is_keyword(kind: type, name: str) -> bool:

@@ -6,7 +6,17 @@ from celery import chain, chord, group
 from tenantfair.contrib.celery.exceptions import NotSupported
 from tenantfair.models import Run
 from tenantfair.testing import drain
-from tests.contrib.celery.keyed import app, become, become_once, book, calls, keyed_project, plain, remind  # noqa: F401
+from tests.contrib.celery.keyed import (
+    app,
+    become,
+    become_once,
+    billed,
+    book,
+    calls,
+    keyed_project,  # noqa: F401
+    plain,
+    remind,
+)
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -94,3 +104,36 @@ def test_a_replacement_that_cannot_keep_a_key_fails_its_task_before_any_step(tas
     with pytest.raises(NotSupported, match=words):
         result.get()
     assert calls == []
+
+
+IN_ONE_RUN = {
+    "map": lambda task: task.map([1, 2]),
+    "starmap": lambda task: task.starmap([(1,), (2,)]),
+    "chunks": lambda task: task.chunks([(1,), (2,)], 1),
+}
+
+
+@pytest.mark.parametrize("task", [billed, book, remind], ids=["tenant", "serial_key", "unique_key"])
+@pytest.mark.parametrize("is_later", [False, True])
+@pytest.mark.parametrize("shape", IN_ONE_RUN)
+def test_a_task_with_an_option_is_not_called_within_another_tasks_run(shape, is_later, task):
+    many = IN_ONE_RUN[shape](task)
+
+    with pytest.raises(NotSupported, match="send a group of its calls"):
+        (chain(step(), many) if is_later else many).apply_async()
+
+    assert not Run.objects.exists()
+
+
+@pytest.mark.parametrize("shape", IN_ONE_RUN)
+def test_a_plain_task_still_is(shape):
+    IN_ONE_RUN[shape](plain).apply_async()
+    drain()
+
+    assert calls == [1, 2]
+
+
+def test_a_plain_task_can_be_sent_in_a_format_that_only_workers_accept():
+    sent = plain.apply_async([1], serializer="pickle")
+
+    assert str(Run.objects.get().run_id) == sent.id

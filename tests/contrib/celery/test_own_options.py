@@ -72,6 +72,25 @@ def test_a_duplicate_whose_result_is_ignored_leaves_no_row():
     assert Run.objects.count() == 1
 
 
+def test_a_duplicate_with_the_id_of_a_finished_call_does_not_get_that_calls_result():
+    remind.apply_async([1, "yesterday"], task_id="daily")
+    drain()
+    remind.delay(1, "today")
+    again = remind.apply_async([1, "dropped"], task_id="daily")
+    assert again.state == "PENDING"
+    drain()
+
+    assert again.get() == "today"
+
+
+def test_the_results_of_many_duplicates_are_read_together(django_assert_max_num_queries):
+    members = group(remind.s(number % 2, str(number)) for number in range(30))()
+    drain()
+
+    with django_assert_max_num_queries(10):
+        assert members.get() == ["0", "1"] * 15
+
+
 def test_revoking_a_duplicate_spares_the_existing_run_and_revoking_that_shows_in_both():
     first, second = remind.delay(1), remind.delay(1)
     second.revoke()

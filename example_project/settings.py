@@ -74,6 +74,9 @@ TENANTFAIR = {
     # The admin shows each customer's name. The tenant id is its slug.
     "TENANT_MODEL": "statements.Customer.slug",
     "QUEUE_MAX_WAIT": {"default": "1m", "slow": "2h"},
+    # What each customer may have of the slow queue.
+    "QUEUE_CAPS": {"slow": 1},
+    "QUEUE_RATES": {"slow": "30/m"},
     "PERIODIC": {
         "remind": {
             "task": "example_project.statements.reminders.remind",

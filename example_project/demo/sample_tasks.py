@@ -3,6 +3,7 @@
 import time
 
 from tenantfair import RunContext, task
+from tenantfair.exceptions import RetryAfter
 
 PROBLEMS: dict[str, Exception] = {
     "timeout": TimeoutError("the bank did not answer within 30 s"),
@@ -51,3 +52,9 @@ def pay_out(context: RunContext) -> None:
     """Wait for a signal, as a payment waits for its approval."""
     if not context.signals:
         context.wait()
+
+
+@task(queue_name="slow")
+def export_to_crm() -> None:
+    """Stand in for a service that answers 429 to all requests of a customer."""
+    raise RetryAfter("10m", hold=True)

@@ -84,7 +84,8 @@ def _serve(server_url: str, port: int, noisy: int, flood: int) -> None:
                 f"\nCustomers  http://{address}/\n"
                 f"Admin      http://{address}/admin/   user {USER}, password {password}\n"
                 "Tenants    acme floods the queue, noisy has a rate, quiet-01 a weight,"
-                " quiet-02 and quiet-03 a parent; quiet-04 is paused\n"
+                " quiet-02 and quiet-03 a parent; quiet-04 is paused;\n"
+                "           quiet-05 has a cap and a rate in the queue slow, and is held there\n"
                 "Ctrl-C stops everything.\n",
                 flush=True,
             )

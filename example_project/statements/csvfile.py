@@ -103,8 +103,14 @@ def _find_header(lines: list[str]) -> tuple[int, str, list[str]]:
                 names = [cell.strip().lower() for cell in cells]
                 if set(HEADER) <= set(names):
                     return number, delimiter, _checked_names(number, names)
-    number, found = next(((at, line) for at, line in enumerate(lines, start=1) if line.strip()), (1, ""))
+    filled = [(at, line) for at, line in enumerate(lines, start=1) if line.strip()] or [(1, "")]
+    # A title has fewer cells than the line that was meant as the header.
+    number, found = next((each for each in filled if _has_enough_cells(each[1])), filled[0])
     raise BadStatement(f"line {number}: the columns must be {','.join(HEADER)}; found {found.strip()[:60]!r}")
+
+
+def _has_enough_cells(line: str) -> bool:
+    return any(sum(bool(cell.strip()) for cell in line.split(each)) >= len(HEADER) for each in _DELIMITERS)
 
 
 def _checked_names(number: int, names: list[str]) -> list[str]:

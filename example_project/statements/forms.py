@@ -1,12 +1,13 @@
 """The upload form."""
 
-from hashlib import sha256
-
 from django import forms
 from django.core.files.uploadedfile import UploadedFile
 from django.core.validators import FileExtensionValidator
 
 MAX_BYTES = 256 * 1024
+_NOT_CSV = "This is not a CSV file. Save it as one."
+# The first bytes of .xlsx and .ods, of .xls and of a PDF, which may have been renamed.
+_WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"%PDF-")
 ENCODINGS = {
     "utf-8-sig": "UTF-8",
     "utf-16": "UTF-16",
@@ -22,13 +23,13 @@ ENCODINGS = {
 
 
 class UploadForm(forms.Form):
-    """One CSV file; `cleaned_data["text"]` is its text, and `"digest"` the hash of its bytes."""
+    """One CSV file; `cleaned_data["text"]` is its text, and `"readings"` its text in each encoding."""
 
     file = forms.FileField(
         label="Statement",
         help_text="A CSV file with the columns date, text and amount, in any order.",
         max_length=200,
-        validators=[FileExtensionValidator(["csv", "tsv", "txt"], "This is not a CSV file. Save it as one.")],
+        validators=[FileExtensionValidator(["csv", "tsv", "txt"], _NOT_CSV)],
         widget=forms.FileInput(attrs={"accept": ".csv,.tsv,.txt,text/csv"}),
     )
     encoding = forms.ChoiceField(choices=ENCODINGS, required=False)
@@ -45,7 +46,9 @@ class UploadForm(forms.Form):
         encoding = self.cleaned_data["encoding"] or "utf-8-sig"
         problem = f"The file is not text in {ENCODINGS[encoding]}. Choose its encoding, or save it in UTF-8."
         content = self.cleaned_data["file"].read()
-        self.cleaned_data["digest"] = sha256(content).hexdigest()
+        if content.startswith(_WORKBOOKS):
+            raise forms.ValidationError({"file": _NOT_CSV})
+        self.cleaned_data["readings"] = {content.decode(each, "replace") for each in ENCODINGS}
         try:
             self.cleaned_data["text"] = text = content.decode(encoding)
         except UnicodeDecodeError as error:

@@ -28,7 +28,7 @@ class Import(models.Model):
     customer = models.ForeignKey(Customer, models.CASCADE)
     file_name = models.CharField(max_length=200)
     content = models.TextField()
-    # Of the file's bytes, which give another content under another encoding.
+    # Of its dates and amounts, which no encoding changes. It finds the imports that may have the same rows.
     digest = models.CharField(max_length=64, blank=True, editable=False)
     uploaded_at = models.DateTimeField(auto_now_add=True)
     work_id = models.UUIDField(unique=True, null=True, editable=False)

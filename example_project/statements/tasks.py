@@ -1,6 +1,7 @@
 """The work that is done in the background: the parts of a statement, and the ways in which it ends."""
 
 from functools import lru_cache
+from uuid import UUID
 
 from django.core.mail import send_mail
 from django.utils import timezone
@@ -17,11 +18,20 @@ _read_statement = lru_cache(maxsize=4)(read_statement)
 
 @task(takes_context=True)
 def note_end(context: RunContext, import_id: int, start: int = 0) -> None:
-    """Note that a booking has stopped. The batch runs nothing more after a cancel or a poisoned run."""
+    """Note that a booking has stopped, if nothing follows that would conclude it."""
     if context.ended.state in {"cancelled", "poisoned"}:
-        # The file may have been sent again since, and then has another batch.
-        own = Import.objects.filter(pk=import_id, work_id=runs.get(context.ended.run_id).batch_id)
-        own.update(stopped_as=context.ended.state)
+        run = runs.get(context.ended.run_id)
+        # After the cancel of one part the others go on, and `refuse_import` follows the last.
+        if run.task_path == refuse_import.module_path or runs.get_batch(run.batch_id).state == "cancelled":
+            stop(import_id, run.batch_id, context.ended.state)
+
+
+def stop(import_id: int, work_id: UUID, state: str) -> None:
+    """End a booking that has no outcome yet, and tell the customer. Further calls do nothing."""
+    # The file may have been sent again since, and then has another batch.
+    own = Import.objects.filter(pk=import_id, work_id=work_id, booked_at=None, stopped_as="")
+    if own.update(stopped_as=state):
+        _tell(Import.objects.select_related("customer").get(pk=import_id))
 
 
 @task(timeout=60, on_end=note_end)
@@ -70,6 +80,10 @@ def refuse_import(import_id: int) -> None:
 def _conclude(statement: Import) -> None:
     statement.booked_at = timezone.now()
     statement.save(update_fields=["booked_at", "transaction_count", "problem"])
+    _tell(statement)
+
+
+def _tell(statement: Import) -> None:
     send_mail(
         f"Your statement {statement.file_name}",
         f"{statement.file_name}: {statement.outcome}.",

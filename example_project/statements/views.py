@@ -12,6 +12,7 @@ from django.views.generic import FormView, ListView
 
 from example_project.statements.forms import UploadForm
 from example_project.statements.models import Customer, Import
+from example_project.statements.tasks import stop
 from example_project.statements.uploads import status_of, submit
 from tenantfair import runs
 
@@ -67,7 +68,7 @@ def cancel(request: HttpRequest, slug: str, pk: int) -> HttpResponse:
     if statement.work_id and (status := status_of(statement)) and not status.has_ended:
         runs.cancel_batch(statement.work_id, tenant_id=slug)
         # `note_end` does so too, but not while the customer is paused.
-        Import.objects.filter(pk=pk, work_id=statement.work_id).update(stopped_as="cancelled")
+        stop(pk, statement.work_id, "cancelled")
     return redirect("statements:customer", slug)
 
 
@@ -86,7 +87,7 @@ class Upload(FormView):
 
     def form_valid(self, form: UploadForm) -> HttpResponse:
         data = form.cleaned_data
-        statement = submit(self.customer, data["file"].name, data["text"], data["digest"])
+        statement = submit(self.customer, data["file"].name, data["text"], data["readings"])
         news = "is booked already" if statement.is_booked else "was taken in and will be booked soon"
         messages.success(self.request, f"{statement.file_name} {news}.")
         return redirect(self.customer)

@@ -169,6 +169,10 @@ def test_what_is_no_money_is_refused(cell):
     [
         ("", "line 1: the columns must be date,text,amount"),
         ("day,text,amount\n", "line 1: the columns must be date,text,amount; found 'day,text,amount'"),
+        (
+            "March;;\nday;text;amount\n",
+            "line 2: the columns must be date,text,amount; found 'day;text;amount'",
+        ),
         ("date,text,amount,Amount\n", "line 1: there are two columns named amount"),
         ("date,text,amount\n", "the file has no transactions"),
         ("date,text,amount\n2026-03-01,Rent\n", "line 2: 2 columns instead of 3"),

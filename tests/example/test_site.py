@@ -16,6 +16,7 @@ import pytest
 from django.db import connection
 
 from example_project.devserver.processes import Child, ChildFailed
+from tests.long.processes.stage import until
 
 pytestmark = pytest.mark.slow
 
@@ -67,6 +68,14 @@ def test_the_site_serves_its_pages_until_it_is_stopped() -> None:
             ]
             assert count_in(f"tenantfair_site_{site.pid}", "status = 'failed'") >= 170
             assert count_in(f"tenantfair_site_{site.pid}", "poisoned_at IS NOT NULL") == 1
+            is_held = (
+                "scope_key IN (SELECT scope_key FROM tenantfair_partition WHERE queue_caps ? 'slow'"
+                " AND queue_rates ? 'slow' AND queue_pauses -> 'slow' ? 'held_for')"
+            )
+            until(
+                lambda: count_in(f"tenantfair_site_{site.pid}", is_held),
+                "a tenant with limits in a queue is held",
+            )
             with urlopen(address, timeout=30) as page:
                 assert b'href="/customers/noisy/"' in page.read()
             with urlopen(f"{address}admin/login/", timeout=30) as page:

@@ -110,7 +110,8 @@ def test_the_cancel_button_stops_a_customers_own_import(site: Client, customer: 
     assert site.post(button).status_code == site.post(button).status_code == 302
     drain()
 
-    assert (progress_of(site, statement)["outcome"], mail.outbox) == ("cancelled", [])
+    assert progress_of(site, statement)["outcome"] == "cancelled"
+    assert [sent.body for sent in mail.outbox] == ["march.csv: cancelled."]
 
 
 def test_booking_from_the_admin_enqueues_only_what_has_no_open_batch(site: Client, customer: Any) -> None:
@@ -268,7 +269,10 @@ def test_a_cancelled_booking_says_how_much_is_booked_and_the_same_file_completes
     assert "<progress" in send(site, LONG)
     policy.resume("acme")
     drain()
-    assert [sent.body for sent in mail.outbox] == ["march.csv: 1200 transactions booked."]
+    assert [sent.body[:25] for sent in mail.outbox] == [
+        "march.csv: stopped after ",
+        "march.csv: 1200 transacti",
+    ]
     assert customer.import_set.get().outcome == "1200 transactions booked"
 
 
@@ -288,7 +292,7 @@ def test_a_file_is_booked_once_although_it_is_sent_under_two_encodings(site, cus
     assert customer.import_set.get().transaction_set.count() == 1
 
 
-@pytest.mark.parametrize("name", ["march.xlsx", "march.PDF"])
+@pytest.mark.parametrize("name", ["march.xlsx", "march.PDF", "renamed.csv"])
 def test_another_kind_of_file_is_told_that_it_is_not_csv(site, customer, name):
     page = site.post("/customers/acme/upload/", {"file": SimpleUploadedFile(name, b"PK\x03\x04\xff")}).text
 
@@ -308,3 +312,69 @@ def test_a_booking_that_a_removal_has_ended_says_what_is_booked(site, customer):
     book_part.call(statement.pk, 0)
     assert runs.remove_tenant("acme").removed
     assert progress_of(site, statement)["outcome"].startswith("stopped after 500 transactions")
+
+
+@pytest.mark.parametrize(
+    ("again", "imports"),
+    [
+        (GOOD.replace("\n", "\r\n"), 1),
+        ("March\nAmount;Date;Text\n3.100,00;02.03.2026;Salary\n-950,00;01.03.2026;Rent, March", 1),
+        (GOOD.replace("Salary", "Bonus"), 2),
+        (GOOD + "2026-03-02,Salary,3100\n", 2),
+    ],
+)
+def test_two_statements_are_the_same_if_their_rows_are(site, customer, again, imports):
+    send(site, GOOD)
+    send(site, again)
+    drain()
+
+    assert [each.is_booked for each in customer.import_set.all()] == [True] * imports
+    assert len(mail.outbox) == imports
+
+
+def test_a_cancelled_part_gives_no_outcome_until_the_batch_has_ended(site, customer):
+    from tenantfair.models import Run
+
+    send(site, LONG)
+    statement = customer.import_set.get()
+    first, _second, last = Run.objects.order_by("id")
+    Run.objects.filter(pk=last.pk).update(wake_at=last.wake_at + timedelta(hours=1))
+    runs.cancel(first.run_id)
+    drain()
+    assert (progress_of(site, statement)["outcome"], mail.outbox) == ("", [])
+    assert "<progress" in site.get("/customers/acme/").text
+
+    drain(now=timedelta(hours=2))
+
+    outcome = "stopped after 700 transactions; upload it again to book the rest"
+    assert progress_of(site, statement)["outcome"] == outcome
+    assert [sent.body for sent in mail.outbox] == [f"march.csv: {outcome}."]
+
+
+def test_an_operators_cancel_of_the_batch_sends_one_mail(site, customer):
+    send(site, LONG)
+    runs.cancel_batch(customer.import_set.get().work_id)
+    drain()
+
+    assert [sent.body for sent in mail.outbox] == ["march.csv: cancelled."]
+
+
+def test_a_poisoned_part_gives_no_outcome_and_the_same_file_books_the_rest(site, customer):
+    from django.utils import timezone
+
+    from tenantfair.models import Run
+
+    send(site, LONG)
+    poisoned = {
+        "poisoned_at": timezone.now(),
+        "poison_reason": "max_claim_attempts_exceeded",
+        "wake_at": None,
+    }
+    Run.objects.filter(pk=Run.objects.earliest("id").pk).update(**poisoned)
+    drain()
+    assert customer.import_set.get().outcome == ""
+
+    send(site, LONG)
+    drain()
+
+    assert [sent.body for sent in mail.outbox] == ["march.csv: 1200 transactions booked."]

@@ -34,7 +34,6 @@ def role():
         (partial(policy.put_default, 9), None, {"max_active": 4}, {"max_active": 9}),
         (partial(policy.put_scan_budget, 64), None, {"scan_budget": 32}, {"scan_budget": 64}),
         (policy.pause_domain, None, {"paused": False}, {"paused": True}),
-        (partial(policy.pause_queue, "mail"), None, {"paused_queues": []}, {"paused_queues": ["mail"]}),
         (partial(policy.put_override, "a", 2), "a", {"max_active": None}, {"max_active": 2}),
         (partial(policy.put_override, None, 2), "", {"max_active": None}, {"max_active": 2}),
         (partial(policy.pause, "a"), "a", {"paused": False}, {"paused": True}),
@@ -52,6 +51,19 @@ def test_a_change_is_recorded_once(write, scope_key, before, after):
         write()
 
     assert history("actor", "scope_key", "before", "after") == [("billing", scope_key, before, after)]
+
+
+def test_a_repeated_pause_of_a_queue_has_an_entry_of_its_own():
+    with audit.acting_as("billing"):
+        policy.pause_queue("mail")
+        policy.pause_queue("mail")
+        policy.put_default(9)
+
+    assert history("actor", "action", "after") == [
+        ("billing", "policy", {"paused_queues": ["mail"]}),
+        ("billing", "pause_again", {"queue": "mail"}),
+        ("billing", "policy", {"max_active": 9}),
+    ]
 
 
 def test_the_actor_ends_with_its_block_also_inside_a_transaction():

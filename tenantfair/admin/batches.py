@@ -12,7 +12,7 @@ from django.utils.functional import Promise
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
-from django.utils.translation import gettext_lazy
+from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair.admin.base import names
 from tenantfair.admin.base.access import Access
@@ -217,7 +217,7 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
         )
 
     def _change(self, request: HttpRequest, chosen: list[Batch], action: _Action) -> None:
-        done = busy = 0
+        done = busy = cancelled = 0
         is_partial = False
         for batch in filter(action.fits, chosen):
             if is_partial := done >= RUNS_PER_REQUEST:
@@ -231,6 +231,7 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
                 continue
             else:
                 done, busy = done + result.changed, busy + result.locked
+                cancelled += action is _CANCEL
                 self.log_change(request, batch, action.of_runs.log)
                 if is_partial := isinstance(result, PartialResult):
                     break
@@ -238,7 +239,10 @@ class BatchAdminMixin(RunActionsMixin[Batch]):
         if is_partial:
             text = _("One request cannot change more runs. Repeat the action for the others.")
             self.message_user(request, text, messages.WARNING)
-        if not done and not busy:
+        if cancelled and not done and not busy:
+            text = ngettext("%d batch was cancelled.", "%d batches were cancelled.", cancelled)
+            self.message_user(request, text % cancelled, messages.SUCCESS)
+        elif not done and not busy:
             self.message_user(request, _("No run was changed."), messages.INFO)
 
     @admin.display(description=gettext_lazy("batch"))

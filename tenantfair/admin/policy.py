@@ -26,8 +26,8 @@ from tenantfair.admin.base.theme import ThemedModelAdmin
 from tenantfair.admin.base.versions import version_field
 from tenantfair.admin.history import order_of_starts
 from tenantfair.admin.tenants.listing import full_scopes
-from tenantfair.conf import get_settings
 from tenantfair.conf.values import MAX_CAP
+from tenantfair.core.display import printable
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, AuditEntry, Partition, Policy
 
 POLICY_ID: Final = "1"
@@ -37,8 +37,8 @@ FROM_SETTINGS: Final = (
     "share",
     "rate",
     "burst",
-    "queue_caps",
-    "queue_rates",
+    "caps_in_queues",
+    "rates_in_queues",
     "lease_seconds",
     "lease_recovery",
     "max_attempts",
@@ -76,6 +76,8 @@ class PolicyForm(PauseForm, forms.ModelForm):  # type: ignore[type-arg]  # not s
     )
     pause_for = None  # type: ignore[assignment]  # this pause has no end
     expected_version = version_field()
+    # The row's own version also changes with each queue's limit and pause.
+    shown_values = forms.CharField(widget=forms.HiddenInput, required=False)
 
     class Meta:
         model = Policy
@@ -84,6 +86,7 @@ class PolicyForm(PauseForm, forms.ModelForm):  # type: ignore[type-arg]  # not s
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.initial["expected_version"] = self.instance.policy_version
+        self.initial["shown_values"] = f"{self.instance.max_active} {self.instance.scan_budget}"
         if not has_tenants():
             self.fields["max_active"].help_text = _("How many runs may run at once.")
         for name in _left_out(self.instance) & self.fields.keys() - self.data.keys():
@@ -95,11 +98,12 @@ class PolicyForm(PauseForm, forms.ModelForm):  # type: ignore[type-arg]  # not s
 
     def clean(self) -> dict[str, Any]:
         cleaned = super().clean()
-        # Saving a default cap initialises the policy, so only the FIFO engine refuses a pause here.
-        if self.switch and get_settings().engine == "legacy":
+        if self.switch:
             require_option_support(current_alias())
         if not self.errors:
-            stored, wanted = self._describe(self.initial), self._describe(cleaned)
+            wanted = self._describe(cleaned)
+            is_current = cleaned["shown_values"] == self.initial["shown_values"]
+            stored = wanted if is_current else self._describe(self.initial)
             self.compare(pause_of(self.instance), stored=stored, wanted=wanted)
         return cleaned
 
@@ -131,7 +135,7 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
         return int(POLICY_ID) if object_id == POLICY_ID else None
 
     def get_fieldsets(self, request: HttpRequest, obj: Policy | None = None) -> Any:
-        editable = ("expected_version",) if self.has_change_permission(request, obj) else ()
+        editable = ("expected_version", "shown_values") if self.has_change_permission(request, obj) else ()
         note = _("A worker start brings these into line with the settings.")
         fieldsets: list[tuple[Any, dict[str, Any]]] = [
             (None, {"fields": ("max_active", "scan_budget", *editable)}),
@@ -172,6 +176,17 @@ class PolicyAdminMixin(CompareAndSetMixin[Policy], BoundedAdminMixin[Policy]):
     @admin.display(description=gettext_lazy("order of starts"))
     def order_of_starts(self, obj: Policy) -> str:
         return order_of_starts(obj.admission_mode)
+
+    @admin.display(description=Policy._meta.get_field("queue_caps").verbose_name)
+    def caps_in_queues(self, obj: Policy) -> str:
+        return printable("; ".join(f"{queue}: {cap}" for queue, cap in obj.queue_caps.items())) or "-"
+
+    @admin.display(description=Policy._meta.get_field("queue_rates").verbose_name)
+    def rates_in_queues(self, obj: Policy) -> str:
+        text, rates = _("%(rate)s in %(queue)s, burst %(burst)s"), obj.queue_rates.items()
+        return (
+            printable("; ".join(text % {"burst": 1, **rate, "queue": queue} for queue, rate in rates)) or "-"
+        )
 
     def save_model(self, request: HttpRequest, obj: Policy, form: Any, change: bool) -> None:
         """Write the changes through `tenantfair.policy`, never by saving the row."""

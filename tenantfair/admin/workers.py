@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
 from django.contrib import admin, messages
-from django.db.models import Case, F, QuerySet, Value, When
+from django.db.models import Case, F, Q, QuerySet, Value, When
 from django.db.models.functions import Now
 from django.db.models.lookups import Exact
 from django.http import HttpRequest, HttpResponse
@@ -18,15 +18,17 @@ from django.utils.translation import gettext_lazy, ngettext
 
 from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.links import Links, shown_tenant
-from tenantfair.admin.base.markup import badge, duration, exact_time, link, task_name, time_tag
+from tenantfair.admin.base.markup import badge, duration, exact_time, highlight, link, task_name, time_tag
 from tenantfair.admin.base.mixins import ReadOnlyAdminMixin, is_confirmed
 from tenantfair.admin.base.tenancy import has_tenants
 from tenantfair.admin.base.theme import STYLE_SHEETS, ThemedModelAdmin
 from tenantfair.core.display import printable
+from tenantfair.db import Database
 from tenantfair.models import Run, WorkerStatus
 from tenantfair.models.monitoring import SILENCE_LIMIT
 from tenantfair.monitoring.workers import ask_to_drain
 from tenantfair.runs.states import IS_CLAIMED
+from tenantfair.runs.successors import places
 
 # The table below the list shows this many runs, from this many of the most recently seen workers.
 LONGEST_RUNS: Final = 10
@@ -43,7 +45,7 @@ _STATES: Final = {
 _DOMAIN_FIELDS: Final = frozenset({"served_queues", "load", "reserve"})
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, slots=True)
 class Running:
     """One run that a worker executes, formatted for display."""
 
@@ -127,7 +129,7 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
     def _running(
         self, request: HttpRequest, workers: Iterable[WorkerStatus], limit: int | None = None
     ) -> list[Running]:
-        """Return the visible runs that `workers` reported and still hold, the longest first."""
+        """Return the visible runs that `workers` reported and still execute, the longest first."""
         # If two workers with the same id report the same run, the later report wins.
         reporters = {
             (run_id, worker.worker_id): worker
@@ -135,22 +137,23 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
             for run_id in worker.run_ids
         }
         access = Access(self.admin_site, request)
+        latest = {run_id: worker for (run_id, _name), worker in reporters.items()}
+        stopping = places.executing(Database(access.using), latest)
         runs = (
-            access.runs.filter(IS_CLAIMED, run_id__in={run_id for run_id, _name in reporters})
+            access.runs.filter(IS_CLAIMED | Q(run_id__in=stopping), run_id__in=list(latest))
             .order_by("last_attempted_at", "pk")
             .values_list("pk", "run_id", "claimed_by", "task_path", "scope_key", "last_attempted_at", Now())
         )
-        held = [(worker, row) for row in runs if (worker := reporters.get((str(row[1]), row[2])))]
-        return [
-            Running(
-                worker=worker,
-                link=link(task_name(task_path), Links(access).page(Run, "change", pk)),
-                tenant=shown_tenant(scope_key),
-                since=exact_time(since) if since else "",
-                span=duration(now - since if since else None),
-            )
-            for worker, (pk, _id, _by, task_path, scope_key, since, now) in held[:limit]
-        ]
+        found = []
+        for pk, run_id, claimed_by, task_path, scope_key, since, now in runs:
+            name = link(task_name(task_path), Links(access).page(Run, "change", pk))
+            worker = reporters.get((str(run_id), claimed_by))
+            if worker is None and run_id in stopping:
+                worker, name = latest[str(run_id)], format_html("{} {}", name, highlight(_("yet to stop")))
+            if worker is not None:
+                times = exact_time(since) if since else "", duration(now - since if since else None)
+                found.append(Running(worker, name, shown_tenant(scope_key), *times))
+        return found[:limit]
 
     @admin.action(description=gettext_lazy("Ask the chosen workers to drain"), permissions=["drain"])
     def drain_workers(self, request: HttpRequest, queryset: QuerySet[Any]) -> HttpResponse | None:
@@ -213,7 +216,9 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
         return exact_time(worker.started_at)
 
     @admin.display(description=gettext_lazy("notifications"))
-    def listener(self, worker: WorkerStatus) -> str:
+    def listener(self, worker: Any) -> str:
+        if worker.condition == "dead":
+            return "-"
         if worker.is_listening is None:
             return _("off; the worker polls")
         return _("arriving") if worker.is_listening else _("not arriving; the worker polls")
@@ -237,8 +242,8 @@ class WorkerAdminMixin(ReadOnlyAdminMixin[WorkerStatus]):
         return _stacked(lines)
 
     @admin.display(description=gettext_lazy("running"))
-    def all_runs(self, worker: Any) -> SafeString | None:
-        return _stacked([_line(run) for run in worker.running])
+    def all_runs(self, worker: Any) -> str:
+        return _stacked([_line(run) for run in worker.running]) or "-"
 
 
 class WorkerAdmin(WorkerAdminMixin, ThemedModelAdmin):

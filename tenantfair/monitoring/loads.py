@@ -7,7 +7,7 @@ from dataclasses import KW_ONLY, dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, Literal, get_args
 
-from tenantfair.core.reasons import Cause, Limit, WorkerCause
+from tenantfair.core.reasons import Cause, LimitOwner, WorkerCause
 from tenantfair.db import Database
 from tenantfair.policy.inspection import COUNT_LIMIT
 from tenantfair.policy.options import quota_in_force
@@ -66,8 +66,11 @@ class Wait:
     _: KW_ONLY
     # What the cause would be without a limit.
     workers: WorkerCause = "awaiting_turn"
-    # Whether the limit in `cause` has just let go, so that the tenant's next run is about to start.
-    is_between_runs: bool = False
+    # Whose limit `cause` is, in the words of `Explanation.limited_by`.
+    limited_by: LimitOwner | None = None
+    cap: int | None = None
+    # It is positive between two runs, when the limit has just let go.
+    room: int = 0
 
     @property
     def unexplained(self) -> timedelta:
@@ -121,7 +124,7 @@ class TenantLoad:
         due = [wait for wait in self.waits if wait.cause != "behind_key"]
         for wait in due:
             if wait.workers == "no_worker" and wait.cause != "paused":
-                return replace(wait, cause="no_worker", is_between_runs=False)
+                return replace(wait, cause="no_worker", limited_by=None)
         if due and due[0].cause != "awaiting_turn":
             return due[0]  # it may be the run in front of a key's backlog
         return self.waits[0] if self.waits else None
@@ -139,7 +142,8 @@ class TenantLoad:
 
 def measure(database: Database, scope_keys: Iterable[str], capacity: Capacity) -> list[TenantLoad]:
     """Return the load of each given tenant that has unfinished runs. Call it under `index_scans_only`."""
-    parameters = {"scope_keys": sorted(set(scope_keys)), "count_limit": COUNT_LIMIT, "moment": _BETWEEN_RUNS}
+    moment = _BETWEEN_RUNS if capacity.workers else None
+    parameters = {"scope_keys": sorted(set(scope_keys)), "count_limit": COUNT_LIMIT, "moment": moment}
     rows = database.dicts("measure_tenants", parameters)
     capacity = capacity.for_tenants((row["scope_key"] for row in rows if row["queues"]), database)
     keyed = read_key_backlogs(
@@ -192,41 +196,21 @@ def _counts(row: dict[str, Any]) -> dict[str, Count]:
 
 
 def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
-    columns = (row[name] or () for name in ("queues", "limits", "due_since", "ready_since", "tokens"))
-    for queue, limit, since, ready_since, token in zip(*columns, strict=True):
+    names = ("queues", "due_since", "ready_since", "limits", "owners", "caps", "rooms", "opened_at", "tokens")
+    columns = zip(*(row[name] or () for name in names), strict=True)
+    for queue, since, ready_since, limit, owner, cap, room, opened_at, token in columns:
         workers = capacity.cause(queue, row["scope_key"])
-        has_let_go = None if limit else _limit_that_let_go(row, since, ready_since, capacity, queue, token)
-        cause = limit or has_let_go or workers
+        wait = Wait(row["scope_key"], queue, workers, since, row["now"] - since, _NO_TIME, workers=workers)
+        threads = sum(worker.threads for worker in capacity.serving(queue))
+        # If a token waits for a thread for longer than the next one takes to come, the workers set the pace.
+        has_thread = workers == "awaiting_turn" or (room and token and row["now"] - opened_at < token)
+        if limit and (not room or (has_thread and since < opened_at and (cap or 1) <= threads)):
+            yield replace(wait, cause=limit, limited_by=owner, cap=cap, room=room)
         # A member without a run of its own is not being served, whatever its group holds.
-        is_served = row["running"] and workers == "workers_full"
-        if limit or has_let_go or is_served:
-            stalled_for = _NO_TIME
+        elif row["running"] and workers == "workers_full":
+            yield wait
         elif row["moved_at"] is None or capacity.leaves_out(queue):
             # Ignore the tenant's last start: it was in a queue that has a worker, and this queue has none.
-            stalled_for = row["now"] - ready_since
+            yield replace(wait, stalled_for=row["now"] - ready_since)
         else:
-            stalled_for = max(row["now"] - max(ready_since, row["moved_at"]), _NO_TIME)
-        wait = Wait(row["scope_key"], queue, cause, since, row["now"] - since, stalled_for)
-        yield replace(wait, workers=workers, is_between_runs=has_let_go is not None)
-
-
-def _limit_that_let_go(
-    row: dict[str, Any],
-    since: datetime,
-    ready_since: datetime,
-    capacity: Capacity,
-    queue: str | None,
-    token: timedelta | None,
-) -> Limit | None:
-    """Return the limit that paces a tenant which has room at this moment, so that its cause is steady."""
-    workers = capacity.cause(queue, row["scope_key"])
-    if workers == "no_worker":
-        return None
-    # If a token waits for a thread for longer than the next one takes to come, the workers set the pace.
-    patience = _BETWEEN_RUNS if workers == "awaiting_turn" else min(_BETWEEN_RUNS, token or _NO_TIME)
-    if since < ready_since and row["now"] - ready_since < patience:
-        return "at_cap" if queue in row["capped_queues"] and not token else "rate_limited"
-    freed = sum(since < finished_at for finished_at in row["just_finished"] or ())
-    threads = sum(worker.threads for worker in capacity.serving(queue))
-    was_full = row["cap"] is not None and row["cap"] <= min(row["running"] + freed, threads)
-    return "at_cap" if freed and was_full and workers == "awaiting_turn" else None
+            yield replace(wait, stalled_for=max(row["now"] - max(ready_since, row["moved_at"]), _NO_TIME))

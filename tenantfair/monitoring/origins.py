@@ -14,7 +14,7 @@ from tenantfair.policy import queue_pauses
 
 # The action of the entry that follows a pause and gives its reason.
 REASON: Final = "pause_reason"
-# The action of a pause that has no reason and comes on top of another, so that no trigger may record it.
+# The action of a pause that comes on top of another, and so may change no column.
 AGAIN: Final = "pause_again"
 # How many entries are read, shared among the tenants that are asked for.
 _ENTRIES_READ: Final = 1000
@@ -98,7 +98,10 @@ def _origin(entries: Sequence[_Entry], column: str, subject: Mapping[str, str]) 
     # A task's pause of a queue may have no entry. The first reason then stands in for the beginning.
     origin, reasons = None, list[tuple[str, str]]()
     for entry in entries:
-        if entry.action in (REASON, AGAIN) and {**entry.after, "reason": ""} == {**subject, "reason": ""}:
+        if entry.action in (REASON, AGAIN) and {**entry.after, "reason": ""} == {
+            **subject,
+            "reason": "",
+        }:
             reasons.insert(0, (entry.actor, entry.after.get("reason", "")))
             origin = Origin(entry.at, entry.actor, tuple(reasons))
         elif is_paused(entry.after) != is_paused(entry.before):

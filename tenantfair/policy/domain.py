@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -255,11 +256,21 @@ def pause_paths(
     paths: set[str], *, expected_version: int | None = None, using: str | None = None
 ) -> DefaultPolicy:
     """Pause the result of `paths_to_pause()`, and return the policy."""
-    written = edit_policy(
-        lambda row: {"paused_tasks": sorted({*row.paused_tasks, *paths})}, expected_version, using
-    )
+
+    def columns(row: Policy) -> dict[str, Any]:
+        record_pauses_again(row, "task", paths.intersection(row.paused_tasks))
+        return {"paused_tasks": sorted({*row.paused_tasks, *paths})}
+
+    written = edit_policy(columns, expected_version, using)
     _begin_after_commit(aside.set_aside, using)
     return written
+
+
+def record_pauses_again(row: Policy, kind: Literal["queue", "task"], names: set[str]) -> None:
+    """Record pauses that change no column. Their entries keep an older page of the admin from ending them."""
+    if names:
+        subjects = json.dumps([{kind: name} for name in sorted(names)])
+        Database(str(row._state.db)).execute("name_repeated_pauses", [subjects])
 
 
 def resume_task(

@@ -16,7 +16,15 @@ from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy
 from tenantfair.parsing.quantities import shown
-from tenantfair.policy.domain import OWN_TURNS, DefaultPolicy, QueueLimit, describe, edit_policy, get_default
+from tenantfair.policy.domain import (
+    OWN_TURNS,
+    DefaultPolicy,
+    QueueLimit,
+    describe,
+    edit_policy,
+    get_default,
+    record_pauses_again,
+)
 from tenantfair.policy.pause_ends import ACTOR
 from tenantfair.policy.tenants import UNCHANGED, Unchanged, later_end, pause_end
 from tenantfair.tenants import run_scope
@@ -71,15 +79,17 @@ def pause_queue(
     """
     _validate_queue(name)
     end = None if until is None else pause_end(until, Database(databases.aliases(using)[0]).now())
+    is_routine = end is not None and run_scope() is not None and audit.current_actor() is None
 
     def columns(row: Policy) -> dict[str, Any]:
         earlier = row.queue_pause_ends.get(name) if name in row.paused_queues else end
+        if name in row.paused_queues and later_end(earlier, end) == earlier and not is_routine:
+            record_pauses_again(row, "queue", {name})
         return {
             "paused_queues": sorted({*row.paused_queues, name}),
             "queue_pause_ends": _without_empty(row.queue_pause_ends | {name: later_end(earlier, end)}),
         }
 
-    is_routine = end is not None and run_scope() is not None and audit.current_actor() is None
     with audit.acting_as_given(_TASK_ACTOR if is_routine else None):
         return edit_policy(columns, expected_version, using)
 

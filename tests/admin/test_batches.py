@@ -30,7 +30,7 @@ from tests.support.admin_pages import (
     run_url,
     runs_url,
 )
-from tests.support.factories import policy_in_force, run_in
+from tests.support.factories import claim, policy_in_force, run_in
 from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db
@@ -303,3 +303,16 @@ def test_a_failed_batch_without_a_button_to_retry_it_advises_a_new_one(staff):
 
     assert "None of its runs can be retried. Enqueue a new batch instead." in text
     assert "Retry th" not in text
+
+
+def test_the_cancel_of_a_batch_without_unfinished_runs_says_that_it_was_cancelled(admin_client):
+    policy_in_force()
+    member = runs.NewRun(task=echo, tenant_id="acme")
+    batch_id = runs.enqueue_batch([member], then=[member])
+    # Its task has yet to stop, which keeps the batch open.
+    runs.cancel(claim(1).leases[0].run_id)
+
+    fields = {"action": "cancel_batches", "_selected_action": batch_id, "post": "yes"}
+    answer = admin_client.post("/admin/tenantfair/batch/", fields, follow=True)
+
+    assert messages_of(answer) == ["1 batch was cancelled."]

@@ -187,11 +187,12 @@ def test_a_name_links_to_the_tenant_and_its_id_to_the_row(acme):
 def test_the_banner_and_messages_have_names_and_nothing_stored_has(acme, caplog):
     client = viewer()
     caplog.set_level(logging.DEBUG, logger="tenantfair")
-    form = page_of(client.get(partition_url(ACME))).fields | {"max_active": 3, "_pause": ""}
+    form = page_of(client.get(partition_url(ACME))).fields | {"max_active": 3}
 
     saved = client.post(partition_url(ACME), form, follow=True)
+    policy.pause(ACME)
 
-    assert "Tenant Acme Ltd (…c6f09e37): the cap override is 3; paused." in messages_of(saved)
+    assert "Tenant Acme Ltd (…c6f09e37): the cap override is 3." in messages_of(saved)
     assert "The tenant Acme Ltd (…c6f09e37) is paused." in page_of(client.get(DASHBOARD_URL)).text
     assert LogEntry.objects.get().object_repr == ACME
     assert "Acme" not in f"{list(LogEntry.objects.values())}{list(AuditEntry.objects.values())}{caplog.text}"

@@ -319,13 +319,14 @@ class TestStaffLimitedToTenants:
 
         response = staff.post("/admin/tenantfair/partition/add/", {**fields, "max_active": 1})
 
-        assert response.status_code == 403
+        assert "only for your own tenants" in page_of(response).text
+        assert "already has" not in response.text
         assert Partition.objects.get(scope_key=tenant or "").max_active == cap
 
     def test_no_override_is_set_where_nothing_is_seen(self, staff: Client) -> None:
         response = staff.post("/admin/tenantfair/partition/add/", {"tenant": "rival", "max_active": 1})
 
-        assert response.status_code == 403
+        assert "only for your own tenants" in page_of(response).text
         assert not Partition.objects.filter(scope_key="rival").exists()
 
     def test_an_override_of_theirs_is_shown_as_everywhere(self, staff: Client) -> None:

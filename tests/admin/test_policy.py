@@ -185,9 +185,8 @@ def test_each_step_has_its_permission() -> None:
 def test_the_message_says_what_changed(editor: Client) -> None:
     assert messages_of(save(editor)) == ["Nothing was changed."]
 
-    answered = save(editor, max_active=1, _pause="")
-
-    assert messages_of(answered) == ["Saved. Default cap: 10 → 1; All tenants: paused."]
+    assert messages_of(save(editor, max_active=1)) == ["Saved. Default cap: 10 → 1."]
+    assert messages_of(save(editor, max_active=1, _pause="")) == ["Saved. All tenants: paused."]
 
 
 @pytest.mark.urls("tests.admin.limited_urls")
@@ -197,3 +196,13 @@ def test_limited_staff_see_it_but_cannot_pause_all_tenants() -> None:
     assert "paused" not in page_of(limited.get(POLICY_URL)).fields
     assert save(limited, _pause="").status_code == 403
     assert not policy.get_default().paused
+
+
+def test_the_caps_and_rates_of_queues_are_shown_in_words():
+    policy_in_force(queue_caps={"slow": 2}, queue_rates={"slow": {"rate": "30/m", "rate_micros": 2_000_000}})
+
+    text = page_of(person("view_policy", name="ada").get(POLICY_URL)).text
+
+    assert "slow: 2" in text
+    assert "30/m in slow, burst 1" in text
+    assert "rate_micros" not in text

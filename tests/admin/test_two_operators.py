@@ -1,5 +1,6 @@
 """Two operators open a page before either saves. Neither loses a change, or what was typed."""
 
+import re
 from datetime import timedelta
 
 import pytest
@@ -199,7 +200,7 @@ def test_a_queues_rate_does_not_remove_a_cap_that_was_set_meanwhile(ada, bob):
     assert policy.get_default().queue_limits["llm"].cap == 20
 
 
-def test_a_removal_that_is_stopped_leaves_the_periodic_tasks_and_is_recorded_as_begun(ada):
+def test_a_removal_that_is_stopped_leaves_the_periodic_tasks_disabled_and_is_recorded_as_begun(ada):
     assert claim.claim_due(1).leases
     run_in("queued")
     PeriodicTask.objects.create(**SCHEDULE)
@@ -207,13 +208,13 @@ def test_a_removal_that_is_stopped_leaves_the_periodic_tasks_and_is_recorded_as_
     assert not runs.remove_tenant("acme", timeout=timedelta(0)).removed
     act_on_tenants(ada, "resume_scopes", "acme")
 
-    assert PeriodicTask.objects.get().enabled
+    assert not PeriodicTask.objects.get().enabled
     history = ada.get("/admin/tenantfair/auditentry/").text.lower()
     assert "began to remove the tenant" in history
     assert "removed the tenant" not in history.partition('id="result_list"')[2]
 
 
-def test_one_press_stores_the_cap_and_the_pause_and_a_mistake_keeps_both(ada):
+def test_a_mistake_keeps_what_was_typed_and_a_pause_says_that_it_has_not_saved_the_cap(ada):
     typed = versions_at(ada, ACME) | {"weight": 1, "max_active": 4, "reason": "unpaid"}
 
     for mistake in ({"_save": ""}, {"_pause": "", "pause_for": "soon"}):
@@ -221,8 +222,8 @@ def test_one_press_stores_the_cap_and_the_pause_and_a_mistake_keeps_both(ada):
         assert (fields["max_active"], fields["reason"]) == (["4"], ["unpaid"])
     assert (Partition.objects.get().max_active, pause()) == (None, (False, None))
 
-    ada.post(ACME, typed | {"_pause": ""})
-    assert (Partition.objects.get().max_active, pause()) == (4, (True, None))
+    assert "A pause saves no other field." in ada.post(ACME, typed | {"_pause": ""}, follow=True).text
+    assert (Partition.objects.get().max_active, pause()) == (None, (True, None))
     assert "Reason: unpaid" in page_of(ada.get(ACME)).text
 
 
@@ -256,3 +257,89 @@ def test_limited_staff_cannot_pause_members_that_they_cannot_see(ada):
     assert "members that you cannot see" in ada.get(ACME).text
     assert ada.post(ACME, {"_pause": ""}).status_code == 403
     assert pause() == (False, None)
+
+
+@pytest.mark.parametrize("button", ["_pause", "_enter"])
+@pytest.mark.parametrize("url", [ACME, POLICY_URL])
+def test_a_pause_saves_no_other_field_and_is_never_stale(ada, url, button):
+    shown = versions_at(ada, url)
+    policy.put_override("acme", 2)
+    policy.put_default(2)
+
+    answer = ada.post(url, shown | {button: "", "reason": "fraud", "max_active": 7, "weight": "x"})
+
+    own, default = policy.inspect("acme"), policy.get_default()
+    assert answer.status_code == 302
+    assert (own.paused, default.paused) == (url == ACME, url == POLICY_URL)
+    assert (own.cap, default.cap) == (2, 2)
+
+
+@pytest.mark.parametrize("kind", ["queue", "task"])
+def test_a_pause_from_code_outdates_an_older_resume_which_says_who_paused(ada, kind):
+    name, pause_it = (
+        ("default", policy.pause_queue) if kind == "queue" else ("shop.export", policy.pause_task)
+    )
+    url = f"/admin/tenantfair/{kind}/?q={name}"
+    pause_it(name)
+    shown = versions_at(ada, url)
+    with audit.acting_as("deploy"):
+        pause_it(name)
+
+    answer = ada.post(url, shown | {"name": name, "_resume": ""})
+
+    assert "changed in the meantime" in answer.text
+    assert "Also paused by deploy." in answer.text
+    assert name in getattr(policy.get_default(), f"paused_{kind}s")
+
+
+def test_an_old_resume_in_the_list_says_who_paused_and_why(ada, bob):
+    policy.pause("acme")
+    shown = versions_at(bob, partitions_url())
+    act_on_tenants(ada, "pause_scopes", "acme", reason="fraud")
+
+    answer = bob.post(partitions_url(), shown | {"action": "resume_scopes", "_selected_action": "acme"})
+
+    assert "Reason from ada: fraud" in answer.text
+
+
+@pytest.mark.parametrize(
+    ("change", "cap"), [(lambda: policy.limit_queue("default", cap=3), 7), (lambda: policy.put_default(2), 2)]
+)
+def test_only_a_change_of_its_own_values_outdates_the_policys_form(ada, change, cap):
+    shown = page_of(ada.get(POLICY_URL)).fields
+    change()
+
+    ada.post(POLICY_URL, shown | {"max_active": 7})
+
+    assert policy.get_default().cap == cap
+
+
+@pytest.mark.parametrize(
+    "url", [ACME, POLICY_URL, "/admin/tenantfair/queue/?limit=default", f"{PERIODIC}add/"]
+)
+def test_no_form_lets_the_browser_restore_a_field(ada, url):
+    form = ada.get(url).text.split('method="post"')[-1]
+    fields = re.findall(r'<(?:input type="(?:text|number|checkbox)"|select|textarea)[^>]*>', form)
+
+    assert fields
+    assert [each for each in fields if 'autocomplete="off"' not in each] == []
+
+
+@pytest.mark.parametrize("tenant", ["unknown", "globex"])
+def test_limited_staff_who_name_another_tenant_get_a_message_and_store_nothing(ada, settings, tenant):
+    settings.ROOT_URLCONF = "tests.admin.limited_urls"
+    run_in("queued", tenant_id="globex")
+
+    answer = ada.post("/admin/tenantfair/partition/add/", {"tenant": tenant, "max_active": 3})
+
+    assert "only for your own tenants" in page_of(answer).text
+    assert dict(Partition.objects.values_list("pk", "max_active")) == {"acme": None, "globex": None}
+
+
+def test_limited_staff_can_set_an_override_before_their_tenants_first_run(bob, settings):
+    settings.ROOT_URLCONF = "tests.admin.limited_urls"
+    policy_in_force()
+
+    bob.post("/admin/tenantfair/partition/add/", {"tenant": "acme", "max_active": 3})
+
+    assert policy.inspect("acme").cap == 3

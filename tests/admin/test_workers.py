@@ -138,3 +138,12 @@ def test_a_worker_with_only_reserved_threads_is_marked(admin_client, reserve):
     worker_status(threads=10, busy=1, reserve=reserve)
 
     assert ("1 of 10 (reserve)" in admin_client.get(URL).text) == (reserve == 10)
+
+
+def test_a_dead_workers_page_claims_no_notifications_and_no_runs(admin_client):
+    worker = worker_status(seen_at=ago(3600), is_listening=True)
+
+    text = page_of(admin_client.get(f"/admin/tenantfair/workerstatus/{worker.pk}/change/")).text
+
+    assert "Notifications: -" in text
+    assert "Running: -" in text

@@ -125,13 +125,16 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
             del form.fields["pause_for"]
         if not name or not request.POST.keys() & {"_pause", "_resume"}:
             raise BadRequest("no name, or no button")
+        context: dict[str, Any] = {"title": quoted(name), "form": form, "back_url": request.get_full_path()}
         try:
             if form.is_valid():
                 require_option_support(access.using)
                 pauses_task = self.kind == "task" and form.switch and form.switch.is_paused
                 paths = paths_to_pause(name, access.using) if pauses_task else None
                 with locked_policy(access.using) as locked:
-                    form.compare(named_pauses(self.kind, locked).get(name, Pause(self.kind, name, 0)))
+                    pause = named_pauses(self.kind, locked).get(name, Pause(self.kind, name, 0))
+                    context["notes"] = [pause_detail(access, pause)]
+                    form.compare(pause)
                     if form.switch:
                         form.switch.apply(form.pause, task_paths=paths)
         except ValidationError as error:
@@ -139,7 +142,6 @@ class BreakdownAdminMixin(ReadOnlyAdminMixin[M]):
         except InvalidOption as error:
             raise BadRequest("not a name") from error
         if form.errors:
-            context = {"title": quoted(name), "form": form, "back_url": request.get_full_path()}
             again = {"button": _("Pause"), "fields": {"_pause": ""}} if "_pause" in request.POST else {}
             return self.render_page(request, "question.html", context | again)
         self.message_user(request, f"{quoted(name)}: {form.switch or form.pause.text}.", messages.SUCCESS)

@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, get_args
+from typing import Final
 
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from tenantfair import policy
-from tenantfair.admin.base.access import unless_denied
 from tenantfair.admin.base.counts import number
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.markup import badge, with_detail
 from tenantfair.admin.base.tenancy import has_tenants
-from tenantfair.core.reasons import WORDING, Cause, Limit, Reason
-from tenantfair.monitoring import Wait, pacing
+from tenantfair.core.reasons import WORDING, Cause, Reason
+from tenantfair.monitoring import Wait
 from tenantfair.monitoring.queue_waits import targets
 
 # By cause and by whose limit it is. The tenant's own limit has the cause's usual label.
@@ -44,13 +43,11 @@ def cause_label(cause: Reason | Cause, owner: str | None = None) -> str:
 
 def causes(waits: Iterable[Wait], *, of_queues: bool = False) -> dict[Wait, SafeString]:
     """Return the badge of each wait. In a queue's row, one tenant's limit must not read as the queue's."""
-    owners, cells = dict.fromkeys(waits, ""), {}
-    if limited := [wait for wait in owners if wait.cause in get_args(Limit)]:
-        with unless_denied(current_alias()):
-            owners |= pacing.limit_owners(limited, using=current_alias())
-    capped = [wait.scope_key for wait in limited if wait.cause == "at_cap" and not of_queues]
+    waits, cells = list(waits), {}
+    capped = [wait.scope_key for wait in waits if wait.cause == "at_cap" and not of_queues]
     inspections = policy.inspect_many(capped, count_limit=1, using=current_alias())
-    for wait, owner in owners.items():
+    for wait in waits:
+        owner = wait.limited_by
         label = cause_label(wait.cause, owner)
         is_of_one = owner in _OF_ONE_TENANT or (wait.cause, owner) == ("at_cap", "queue")
         if of_queues and is_of_one and has_tenants():
@@ -58,7 +55,7 @@ def causes(waits: Iterable[Wait], *, of_queues: bool = False) -> dict[Wait, Safe
         target = targets().get(wait.queue or "")
         is_in_time = wait.cause == "workers_full" and target is not None and wait.wait <= target
         cell = badge("in_time" if is_in_time else wait.cause, label)
-        detail = _idle_slots(wait, owner, inspections[wait.scope_key]) if wait.scope_key in capped else ""
+        detail = _idle_slots(wait, inspections[wait.scope_key]) if wait.scope_key in capped else ""
         cells[wait] = with_detail(cell, detail) if detail else cell
     return cells
 
@@ -67,11 +64,11 @@ def stopping_text(inspection: policy.Inspection) -> str:
     return _("%s yet to stop") % number(inspection.stopping)
 
 
-def _idle_slots(wait: Wait, owner: str, own: policy.Inspection) -> str:
+def _idle_slots(wait: Wait, own: policy.Inspection) -> str:
     """Return why a tenant at a cap is shown with fewer running runs than that."""
     if own.stopping:
         return stopping_text(own)
-    if wait.is_between_runs:
+    if wait.room:
         return _("its next run is starting")
-    is_short = owner == "tenant" and own.admitted_ready and own.admitted_claimed < (own.cap or 0)
+    is_short = wait.limited_by == "tenant" and own.admitted_ready and own.admitted_claimed < (own.cap or 0)
     return _("%s about to restart") % number(own.admitted_ready) if is_short else ""

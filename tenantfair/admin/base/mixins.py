@@ -49,9 +49,11 @@ from tenantfair.admin.base.databases import (
     url_name,
 )
 from tenantfair.admin.base.links import Links
+from tenantfair.admin.base.markup import link, task_name
 from tenantfair.admin.base.pauses import pause_notes, pause_of
 from tenantfair.admin.base.tenancy import TenancyMixin, has_tenants, page_context
 from tenantfair.admin.base.theme import STYLE_SHEETS
+from tenantfair.admin.base.versions import forbid_restoring
 from tenantfair.checks.hints import HINTS
 from tenantfair.core.display import quoted
 from tenantfair.exceptions import InvalidOption, InvalidTenant, RunBusy, RunNotFound, StaleVersion
@@ -134,10 +136,12 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
         @wraps(pattern.callback)
         def view(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
             try:
-                return pattern.callback(request, *args, **kwargs)
+                response = pattern.callback(request, *args, **kwargs)
             except Gone:
                 text = _("That %s does not exist, or no longer does.") % self.opts.verbose_name
                 return self.redirect_with(request, text, messages.WARNING, self.list_url(request))
+            forbid_restoring(getattr(response, "context_data", None) or {})
+            return response
 
         inner = URLPattern(pattern.pattern, view, pattern.default_args, pattern.name)
         return self._guarded(super()._on_its_database(inner))
@@ -193,6 +197,12 @@ class BoundedAdminMixin(DatabaseAdminMixin[M], TenancyMixin[M]):
             context["pause"] = pause_of(obj, with_origin=False)
         if isinstance(obj, Run | Batch | Partition):
             context["explanation"] = why = _explanation(access, obj)
+            if why and (why.stopping_runs or why.awaits_stop):
+                ids = filter(None, {*why.stopping_runs, why.in_front} - {why.run_id})
+                found = access.runs.filter(run_id__in=list(ids)).values_list("pk", "task_path")
+                context["stopping"] = [
+                    link(task_name(task), Links(access).page(Run, "change", pk)) for pk, task in found
+                ]
             if why and why.limited_by == "parent" and why.parent is None:
                 context["advice"] = _("This limit is set for a parent that you cannot see.")
             if why and why.reason == "paused" and why.subject != "batch":
@@ -345,6 +355,12 @@ class CompareAndSetMixin(ModelAdmin[M]):
         except (InvalidOption, StaleVersion):
             return super().changeform_view(*args, **kwargs)
 
+    def save_related(self, request: HttpRequest, form: Any, formsets: Any, change: bool) -> None:
+        super().save_related(request, form, formsets, change)
+        if getattr(form, "leaves_changes", False):
+            text = _("A pause saves no other field. Change those again.")
+            self.message_user(request, text, messages.WARNING)
+
 
 def batched_path(page: BoundedAdminMixin[Any], route: str, view: View, view_name: str) -> URLPattern:
     """Return the URL pattern of a view that commits in batches, which is exempt from `ATOMIC_REQUESTS`."""
@@ -399,6 +415,9 @@ def _visible_part(access: Access, explanation: Explanation) -> Explanation:
         explanation = replace(explanation, run_id=None)
     if explanation.in_front and not access.unhidden_runs.filter(run_id=explanation.in_front).exists():
         explanation = replace(explanation, in_front=None)
+    if explanation.stopping_runs:
+        visible = access.unhidden_runs.filter(run_id__in=explanation.stopping_runs)
+        explanation = replace(explanation, stopping_runs=tuple(visible.values_list("run_id", flat=True)))
     if explanation.limited_by in {"parent", "queue_limit"}:
         # These slots and tokens are used by several tenants, of which some may be hidden.
         explanation = replace(

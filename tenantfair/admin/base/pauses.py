@@ -121,7 +121,7 @@ def origin_text(access: Access, origin: Origin | None, *, is_of_tenant: bool) ->
     if not access.may_view(AuditEntry) or (access.is_limited and not is_of_tenant):
         return _("Paused %(span)s ago.") % facts
     texts = [_("Paused %(span)s ago by %(actor)s.") % facts]
-    given = [each for each in origin.reasons if each[1]]
+    given = [each for each in dict.fromkeys(origin.reasons) if each[1]]
     if others := sorted(dict(origin.reasons).keys() - dict(given).keys() - {origin.actor}):
         texts[0] += " " + _("Also paused by %s.") % printable(", ".join(others))
     for actor, reason in given:

@@ -18,12 +18,13 @@ from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import PauseLengthField
 from tenantfair.admin.base.pauses import Pause, pause_text
 from tenantfair.admin.base.theme import text_input
-from tenantfair.admin.base.versions import require_unchanged
+from tenantfair.admin.base.versions import VERSION_FIELD, require_unchanged
 from tenantfair.core.display import printable
 from tenantfair.monitoring import origins
 from tenantfair.policy.domain import pause_paths
 
 _DOUBLE_CLICK: Final = timedelta(seconds=5)
+_TYPED: Final = ("pause_for", "reason", "pause_queue")
 _FUNCTIONS: Final[dict[str, Any]] = {
     "tenant": (policy.resume, policy.pause),
     "queue": (policy.resume_queue, policy.pause_queue),
@@ -52,7 +53,8 @@ class Switch:
             # A move's target may hold the pause of its source, so it is always written.
             return self.is_paused != pause.is_paused or pause.is_held
         if abs(end - pause.until) < _DOUBLE_CLICK if end and pause.until else end == pause.until:
-            given = [(pause.origin.actor, ""), *pause.origin.reasons] if pause.origin else []
+            first = pause.origin if pause.origin and now() - pause.origin.at < _DOUBLE_CLICK else None
+            given = [(first.actor, ""), *first.reasons] if first else []
             return pause.is_held or (audit.current_actor(), self.reason) not in given
         if end and not (pause.until and pause.until < end):
             raise ValidationError(_("The pause in force is longer. To shorten it, resume first."), "longer")
@@ -70,7 +72,8 @@ class Switch:
         if task_paths:
             write, name = pause_paths, [task_paths]
         written = write(*name, expected_version=version, using=current_alias(), **until, **in_queue)
-        if self.reason or (self.is_paused and pause.is_paused):
+        # For a queue or a task, `policy` has recorded a repeated pause.
+        if self.reason or (self.is_paused and pause.is_paused and pause.kind in {"tenant", "domain"}):
             subject = {pause.kind: pause.name} if pause.kind in {"queue", "task"} else in_queue
             scope_key = (pause.name or "") if pause.kind == "tenant" else None
             reason = {"reason": self.reason} if self.reason else {}
@@ -90,12 +93,36 @@ class PauseForm(forms.Form):
     )
     switch: Switch | None = None
 
+    @property
+    def pauses(self) -> bool:
+        """Whether "Pause" was pressed, or Enter after a field of the control was filled in."""
+        is_typed = any(self.data.get(name, "").strip() for name in _TYPED)
+        return "_pause" in self.data or ("_enter" in self.data and is_typed)
+
+    def full_clean(self) -> None:
+        """Take the stored values for the page's other fields during a pause, so that it cannot be stale."""
+        if not self.pauses:
+            super().full_clean()
+            return
+        others = self.fields.keys() - {*_TYPED, "name", VERSION_FIELD}
+        # On an outdated page, other users' changes would count too.
+        changed = {name for name in self.changed_data if name in self.data}
+        self.leaves_changes = VERSION_FIELD not in changed and bool(changed & others)
+        self.changed_data = [name for name in self.changed_data if name not in others]
+        were_disabled = {name: self.fields[name].disabled for name in others}
+        for name in others:
+            self.fields[name].disabled, self.fields[name].required = True, False
+        super().full_clean()
+        # After an error, the page shows what was typed.
+        for name in others:
+            self.fields[name].disabled = were_disabled[name]
+
     def clean(self) -> dict[str, Any]:
         cleaned: dict[str, Any] = super().clean() or self.cleaned_data
-        typed = [name for name in ("pause_for", "reason", "pause_queue") if cleaned.get(name)]
+        typed = [name for name in _TYPED if cleaned.get(name)]
         # Only a tenant's form has the fields with a queue.
         queue = cleaned.get("pause_queue") or None
-        if "_pause" in self.data or ("_enter" in self.data and typed):
+        if self.pauses:
             self.switch = Switch(True, cleaned.get("pause_for"), printable(cleaned.get("reason", "")), queue)
         elif "_resume" in self.data or cleaned.get("resume_queue"):
             self.switch = Switch(is_paused=False, queue=cleaned.get("resume_queue") or queue)

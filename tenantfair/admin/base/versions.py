@@ -6,7 +6,7 @@ Each page carries the version of what it can change. That is the row's own, or e
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from hashlib import sha256
 from typing import Any, Final
@@ -47,6 +47,14 @@ def shown_version(request: HttpRequest, object_id: object = None) -> int | None:
     except ValidationError:
         return None
     return version
+
+
+def forbid_restoring(context: Mapping[str, Any]) -> None:
+    """Keep browsers from refilling a page's fields after Back, where old values would get the new version."""
+    rows = getattr(context.get("cl"), "formset", None) or ()
+    for form in filter(None, [context.get("form"), getattr(context.get("adminform"), "form", None), *rows]):
+        for field in form.fields.values():
+            field.widget.attrs["autocomplete"] = "off"
 
 
 @contextmanager

@@ -14,11 +14,11 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from tenantfair.admin.base.access import Access
-from tenantfair.admin.base.causes import causes
+from tenantfair.admin.base.causes import cause_label, causes
 from tenantfair.admin.base.counts import bounded_count, number
 from tenantfair.admin.base.databases import has_many_databases
 from tenantfair.admin.base.links import Links
-from tenantfair.admin.base.markup import duration, highlight, link, moment, with_detail
+from tenantfair.admin.base.markup import badge, duration, highlight, link, moment, with_detail
 from tenantfair.admin.runs.filters import PERIODS, RunFilters
 from tenantfair.admin.runs.listing import failed_runs
 from tenantfair.core.display import printable, quoted
@@ -37,6 +37,7 @@ MAX_ROWS: Final = 8
 MAX_ROWS_PER_CAUSE: Final = 4
 MAX_RETRYING: Final = 4
 MAX_RUNS: Final = 5
+_SEARCHED_TENANTS: Final = 50
 
 Table = dict[str, Any]
 
@@ -57,7 +58,12 @@ def waits(figures: Figures, links: Links) -> Table:
         by_cause[wait.cause].append((wait, tenant))
     queues = listed_queues() | {wait.queue for wait in figures.waits() if wait.queue}
     shown = [*late.values(), *(pair for pairs in by_cause.values() for pair in pairs[:MAX_ROWS_PER_CAUSE])]
-    apart = read_apart([tenant.scope_key for _wait, tenant in shown], using=links.access.using)
+    # The runs of a paused task count as scheduled, so their tenant has no wait.
+    idle = [
+        t for t in figures.tenants if figures.policy.paused_tasks and t.counts["scheduled"] and not t.waits
+    ]
+    keys = [tenant.scope_key for tenant in (*(tenant for _wait, tenant in shown), *idle[:_SEARCHED_TENANTS])]
+    apart = read_apart(keys, using=links.access.using)
     named = causes(wait for wait, _tenant in shown)
     rows = [
         {
@@ -68,6 +74,13 @@ def waits(figures: Figures, links: Links) -> Table:
         }
         for wait, tenant in shown
     ]
+    cause = badge("paused", cause_label("paused", "task"))
+    held = [tenant for tenant in idle if apart.get(tenant.scope_key, NONE_APART).held_by_paused_tasks]
+    for tenant in held[:MAX_ROWS_PER_CAUSE]:
+        backlog = _held_back(tenant, apart[tenant.scope_key], links)
+        rows.append(
+            {"tenant": links.tenant(tenant.scope_key), "cause": cause, "wait": "-", "backlog": backlog}
+        )
     return {"rows": rows, "url": links.tenants_by("oldest_wait")}
 
 

@@ -22,11 +22,13 @@ from tenantfair.admin.base.mixins import BoundedAdminMixin, Gone
 from tenantfair.admin.base.pauses import pause_notes, pause_of
 from tenantfair.admin.base.versions import VERSION_FIELD, shown_version
 from tenantfair.conf import get_settings
+from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Partition
 from tenantfair.policy.options import CAP, CONFIGURABLE, CONFIGURED
 from tenantfair.policy.queue_pauses import HAS_OWN_PAUSE
 from tenantfair.runs.actions.removal import RemovalResult, removal_step, remove_tenant
+from tenantfair.runs.successors import places
 from tenantfair.tenants import TENANTLESS
 
 _REMOVE_PERMISSION: Final = "tenantfair.remove_tenant"
@@ -93,7 +95,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         if has_begun:
             step = removal_step(tenant, limit=RUNS_PER_REQUEST, using=using)
             level = messages.SUCCESS if step.removed and not step.remains_on else messages.WARNING
-            page.message_user(request, _outcome(step, name), level)
+            page.message_user(request, _outcome(step, name, scope_key), level)
             if step.removed:
                 return HttpResponseRedirect(page.url("changelist"))
         remaining = remove_tenant(tenant, dry_run=True, using=using)
@@ -124,7 +126,7 @@ def removal_view(page: TenantAdmin, request: HttpRequest, object_id: str) -> Htt
         ],
         "notes": [
             _("This cannot be undone. The history is kept, and a new run creates the tenant again."),
-            _("The tenant is paused first. It stays paused if you stop before it is removed."),
+            _("The tenant is paused and its periodic tasks are disabled first. If you stop, they stay so."),
             *[ticks] * _may_tick(scope_key),
         ],
         "button": _("Continue") if has_begun else _("Remove tenant"),
@@ -141,11 +143,13 @@ def _may_tick(scope_key: str) -> bool:
     return scope_key in named or any("tenants" in entry for entry in entries)
 
 
-def _outcome(step: RemovalResult, name: str) -> str:
+def _outcome(step: RemovalResult, name: str, scope_key: str) -> str:
     if step.removed:
         text = _("The tenant %(tenant)s is still on %(database)s. Only its rows here were deleted.")
         facts = {"tenant": name, "database": step.remains_on}
         return text % facts if step.remains_on else _("The tenant %s was removed.") % name
+    if 0 < step.running <= len(places.of_tenant(Database(current_alias()), scope_key)):
+        return _("Cancelled tasks have yet to stop. Continue when they have.")
     if step.running:
         text = ngettext(
             "%d run is still running. Continue when it has ended, or cancel it.",

@@ -17,12 +17,13 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext, ngettext_lazy
 
 from tenantfair import policy
+from tenantfair.admin.base.access import Access
 from tenantfair.admin.base.databases import current_alias
 from tenantfair.admin.base.forms import cap_field, require_option_support
 from tenantfair.admin.base.links import shown_tenant, to_object_id
 from tenantfair.admin.base.markup import scope_label
 from tenantfair.admin.base.mixins import is_confirmed
-from tenantfair.admin.base.pauses import pause_of
+from tenantfair.admin.base.pauses import origin_text, pause_of
 from tenantfair.admin.base.pausing import PauseForm, Switch
 from tenantfair.admin.base.versions import require_unchanged, row_version, shown_version
 from tenantfair.admin.tenants.actions import TenantAdmin
@@ -220,7 +221,8 @@ class Resume(_Change):
         require_option_support(current_alias())
 
     def stored(self, tenant: Partition) -> str:
-        return pause_of(tenant, with_origin=False).text
+        pause, access = pause_of(tenant), Access(self.page.admin_site, self.request)
+        return f"{pause.text}. {origin_text(access, pause.origin, is_of_tenant=True)}".removesuffix(". ")
 
     def write(self, tenant: Partition, shown: int | None) -> str:
         switch = getattr(self.form, "switch", Switch(is_paused=False))

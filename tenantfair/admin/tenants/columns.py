@@ -54,7 +54,9 @@ class TenantColumnsMixin:
     def action_checkbox(self, obj: Partition) -> SafeString:
         """Return the version, and a checkbox with the object id. A browser sends an empty key as `on`."""
         label = _("Select this object for an action - %(tenant)s") % {"tenant": scope_label(obj.scope_key)}
-        box = CheckboxInput({"class": "action-select", "aria-label": label}, lambda _value: False)
+        box = CheckboxInput(
+            {"class": "action-select", "aria-label": label, "autocomplete": "off"}, lambda _value: False
+        )
         object_id = to_object_id(obj.scope_key)
         return box.render(ACTION_CHECKBOX_NAME, object_id) + row_version(object_id, obj.partition_version)
 
@@ -123,8 +125,8 @@ class TenantColumnsMixin:
             return cause
         if vars(obj).get("apart", NONE_APART).held_by_paused_tasks:
             return badge("paused", cause_label("paused", "task"))
-        # The database role may not read the load.
-        held_by = None if load_of(obj) else inspection_of(obj).held_by
+        # The database role may not read the load. A parent's inspection is about its whole group.
+        held_by = None if load_of(obj) or inspection_of(obj).is_parent else inspection_of(obj).held_by
         return badge(held_by, cause_label(held_by)) if held_by else "-"
 
     @admin.display(description=gettext_lazy("due, without a slot"))

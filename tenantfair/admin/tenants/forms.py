@@ -7,6 +7,7 @@ from typing import Any, ClassVar, Final
 
 from django import forms
 from django.core.exceptions import PermissionDenied, ValidationError
+from django.db import transaction
 from django.db.models import QuerySet
 from django.utils.html import format_html
 from django.utils.translation import gettext as _
@@ -115,7 +116,8 @@ class OverrideForm(_OptionFields, forms.ModelForm):  # type: ignore[misc, type-a
     @property
     def changed_options(self) -> list[str]:
         names = [*(option.name for option in SINGLE_OPTIONS), *self._in_queues]
-        return [name for name in names if name in self.changed_data]
+        # An emptied field gets its default, which may be what is stored.
+        return [n for n in names if n in self.changed_data and self.cleaned_data.get(n) != self.initial[n]]
 
     def clean_parent(self) -> str | None:
         parent: str | None = self.cleaned_data["parent"] or None
@@ -186,11 +188,7 @@ class OverrideForm(_OptionFields, forms.ModelForm):  # type: ignore[misc, type-a
 
 
 class NewOverrideForm(forms.ModelForm):  # type: ignore[type-arg]  # not subscriptable at run time
-    """A new override, for a tenant that has none or does not exist yet.
-
-    A tenant that exists but is not `visible` is refused with `PermissionDenied`, because a form error would
-    reveal its override.
-    """
+    """A new override, for a tenant that has none or does not exist yet, and that is or would be `visible`."""
 
     instance: Partition
     visible: ClassVar[QuerySet[Partition]]
@@ -222,16 +220,15 @@ class NewOverrideForm(forms.ModelForm):  # type: ignore[type-arg]  # not subscri
         require_current_database(scope_key)
         require_initialized()
         stored = Partition.objects.using(current_alias()).filter(scope_key=scope_key).first()
-        if stored and (
-            not self.visible.filter(pk=scope_key).exists() or has_hidden_members(stored, self.visible)
-        ):
-            raise PermissionDenied
         parts = [part.strip() for part in scope_key.split(",")]
         if stored is None and len(parts) > 1 and self.visible.filter(pk__in=parts).exists():
             raise ValidationError(
                 _("This names several tenants. Tick them in the list, and choose “Set a cap”."),
                 code="several",
             )
+        # The same words for a hidden tenant as for one that does not exist.
+        if self.visible.query.has_filters() and not self._is_own(scope_key, stored):
+            raise ValidationError(_("You can set an override only for your own tenants."), code="hidden")
         _require_not_moved(stored)
         if stored is not None and stored.max_active == cleaned["max_active"]:
             self.changed_data.remove("max_active")  # a second click
@@ -249,6 +246,15 @@ class NewOverrideForm(forms.ModelForm):  # type: ignore[type-arg]  # not subscri
         self.instance.scope_key = scope_key
         cleaned["expected_version"] = 0 if stored is None else stored.partition_version
         return cleaned
+
+    def _is_own(self, scope_key: str, stored: Partition | None) -> bool:
+        """Try a new tenant's row out, because the real write commits it on a second connection."""
+        with transaction.atomic(using := current_alias()):
+            row = Partition(scope_key=scope_key, max_active=self.cleaned_data["max_active"])
+            Partition.objects.using(using).bulk_create([] if stored else [row], ignore_conflicts=True)
+            is_own = self.visible.filter(pk=scope_key).exists()
+            transaction.set_rollback(True, using)
+        return is_own and not (stored and has_hidden_members(stored, self.visible))
 
 
 def require_initialized() -> None:

@@ -44,7 +44,8 @@ _CANCEL_WITHOUT_ON_END: Final = replace(CANCEL, columns={**CANCEL.columns, "on_e
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RemovalResult:
-    """What one call did. Unless `removed` is true, the tenant is still there, paused.
+    """What one call did. Unless `removed` is true, the tenant is still there, paused, and its
+    periodic tasks are disabled.
 
     `running` counts the runs that are still in progress, also cancelled ones whose tasks have not stopped
     yet. `protected` counts the rows that the project's foreign keys keep.
@@ -293,6 +294,8 @@ class _Removal:
     def _stop_starts(self) -> None:
         with self.database.short_transaction():
             self._drop_handover()
+            # Each tick would add a run, and so put the end off.
+            self.periodic.filter(enabled=True).update(enabled=False)
             self.partition.exclude(paused_until=None).update(paused_until=None)
             # A move's hold may end before the removal does.
             self.partition.filter(moving_from__isnull=False, own_pause=False).update(paused=True)

@@ -31,6 +31,15 @@ def followed_by(database: Database, ids: Sequence[UUID]) -> dict[UUID, UUID]:
     return dict(database.rows("followed_places", {"ids": list(ids)})) if ids else {}
 
 
-def count(database: Database, *, scope_key: str | None, parent: str | None, queue: str | None) -> int:
-    """Return how many places a tenant or a group has in a queue. None stands for any."""
-    return int(database.value("count_places", {"scope_key": scope_key, "parent": parent, "queue": queue}))
+def executing(database: Database, ids: Iterable[UUID | str]) -> set[UUID]:
+    """Return those of these runs whose cancelled or interrupted tasks may still execute."""
+    listed = [str(each) for each in ids]
+    return {run_id for (run_id,) in database.rows("executing_runs", {"ids": listed})} if listed else set()
+
+
+def find(
+    database: Database, *, scope_key: str | None, parent: str | None, queue: str | None
+) -> list[tuple[str, UUID]]:
+    """Return the tenant and the run of each place of a tenant or a group in a queue. None stands for any."""
+    rows = database.rows("find_places", {"scope_key": scope_key, "parent": parent, "queue": queue})
+    return [(key, run_id) for key, run_id in rows]

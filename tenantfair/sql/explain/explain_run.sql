@@ -5,13 +5,11 @@ SELECT
     tenantfair_paused_since(
         facts.run_id, CASE WHEN facts.reason IS NULL OR facts.reason <> ALL (%(not_due)s::text[]) THEN facts.due_at END
     ) AS paused_since,
-    shared.reason AS queue_reason,
-    CASE WHEN isfinite(shared.opens_at) THEN shared.opens_at END AS queue_opens_at,
-    shared.cap AS queue_cap,
-    shared.running AS queue_running
+    CASE WHEN (facts.reason, facts.limited_by) = ('paused', 'queue')
+        THEN tenantfair_paused_by(coalesce(facts.tenant_id, ''), facts.queue)
+    END AS paused_by
 FROM clock
 CROSS JOIN tenantfair_explain(
     %(run_id)s::uuid, clock.now, tenantfair_queue_set(%(queue)s::text, %(queues)s::text[], tenantfair_queue_limits()),
     %(limit)s::integer
 ) AS facts
-LEFT JOIN tenantfair_queue_outlook(facts.queue, clock.now) AS shared ON true

@@ -5,11 +5,9 @@ SELECT
     tenantfair_paused_since(
         facts.run_id, CASE WHEN facts.reason IS NULL OR facts.reason <> ALL (%(not_due)s::text[]) THEN facts.due_at END
     ) AS paused_since,
-    shared.reason AS queue_reason,
-    CASE WHEN isfinite(shared.opens_at) THEN shared.opens_at END AS queue_opens_at,
-    shared.cap AS queue_cap,
-    shared.running AS queue_running
+    CASE WHEN (facts.reason, facts.limited_by) = ('paused', 'queue')
+        THEN tenantfair_paused_by(coalesce(facts.tenant_id, ''), facts.queue)
+    END AS paused_by
 FROM clock
 CROSS JOIN unnest(%(scope_keys)s::text[]) AS wanted (scope_key)
 CROSS JOIN tenantfair_explain(tenantfair_longest_waiting(wanted.scope_key, clock.now), clock.now, NULL, NULL) AS facts
-LEFT JOIN tenantfair_queue_outlook(facts.queue, clock.now) AS shared ON true

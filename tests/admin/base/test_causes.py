@@ -3,8 +3,11 @@
 import pytest
 from django.utils.html import strip_tags
 
-from tenantfair import policy
-from tests.support.admin_pages import DASHBOARD_URL, partition_url, partitions_url
+from tenantfair import policy, runs
+from tenantfair.db import Database
+from tenantfair.models import Partition, Run
+from tenantfair.policy import aside
+from tests.support.admin_pages import DASHBOARD_URL, page_of, partition_url, partitions_url, run_url
 from tests.support.factories import claim, policy_in_force, worker_status
 from tests.support.monitoring.figures import add_runs, ago
 
@@ -36,3 +39,107 @@ def test_every_page_names_the_same_limit(admin_client, limit, label, is_of_one_t
         assert f'">{label}</span>' in admin_client.get(url).text, url
     ((_row, cells),) = admin_client.get("/admin/tenantfair/queue/").context["rows"]
     assert strip_tags(dict(cells)["oldest wait"]).startswith("one tenant: " * is_of_one_tenant + label)
+
+
+@pytest.mark.parametrize(
+    ("limit", "label", "advice"),
+    [
+        (lambda: policy.put_override("org", 1), "group at its cap", "Raise the cap of the group's parent"),
+        (
+            lambda: policy.configure("acme", queue_caps={"default": 1}),
+            "at its cap in a queue",
+            "cap in the queue",
+        ),
+    ],
+)
+def test_between_two_runs_the_cap_with_the_least_room_is_named(admin_client, limit, label, advice):
+    policy_in_force(queue_caps={"default": 5})
+    worker_status(threads=20)
+    policy.configure("acme", parent="org", cap=2)
+    limit()
+    add_runs("acme", 3, wake_at=ago(60))
+    # In the future, so that they have only just ended however long the test takes.
+    add_runs("acme", 2, "completed", finished_at=ago(-3600))
+
+    for url in (DASHBOARD_URL, partitions_url(), partition_url("acme")):
+        assert f'">{label}</span>' in admin_client.get(url).text, url
+    text = page_of(admin_client.get(partition_url("acme"))).text
+    assert advice in text
+    assert "Raise the tenant's cap," not in text
+
+
+@pytest.mark.parametrize(
+    ("seconds", "expected"), [(1, ("rate_limited", "parent")), (7200, ("at_cap", "tenant"))]
+)
+def test_of_a_full_cap_and_a_used_rate_the_one_that_opens_later_is_named(seconds, expected):
+    policy_in_force()
+    policy.configure("acme", parent="org", cap=1)
+    policy.configure("org", rate="1/h")
+    add_runs("acme", 1, "completed", last_attempted_at=ago(60 + seconds), finished_at=ago(60))
+    add_runs("acme", 2, wake_at=ago(60))
+    claim(1)
+
+    why = runs.explain_tenant("acme")
+
+    assert (why.reason, why.limited_by) == expected
+
+
+def test_a_parent_has_no_cause_because_its_member_is_paused(admin_client):
+    policy_in_force()
+    policy.configure("acme", parent="org")
+    policy.pause("acme")
+    add_runs("acme", wake_at=ago(60))
+
+    for url in (partitions_url("?q=org"), partition_url("org")):
+        assert '">paused</span>' not in admin_client.get(url).text, url
+
+
+def test_a_tenant_that_only_a_paused_task_holds_back_is_among_the_longest_waits(admin_client):
+    policy_in_force()
+    add_runs("acme", 2, wake_at=ago(60))
+    policy.pause_task(Run.objects.first().task_path)
+    aside.finish(aside.set_aside(Database("default")))
+
+    assert "acme task paused - 0 2 held by a paused task" in page_of(admin_client.get(DASHBOARD_URL)).text
+
+
+@pytest.mark.parametrize("limit", ["acme", "org", "queue"])
+def test_a_run_behind_a_lease_that_nobody_recovers_is_told_to_reap_it(limit):
+    policy_in_force(lease_recovery="manual")
+    policy.configure("acme", parent="org")
+    policy.limit_queue("default", cap=1) if limit == "queue" else policy.put_override(limit, 1)
+    add_runs("acme", 2, wake_at=ago(60))
+    claim(1)
+    waiting = Run.objects.get(claim_token=None).run_id
+    assert "wait" in runs.explain(waiting).advice
+
+    Run.objects.exclude(claim_token=None).update(claimed_at=ago(3600))
+
+    assert runs.explain(waiting).advice.startswith("An expired lease keeps a slot.")
+
+
+def test_a_cancelled_task_that_still_executes_shows_wherever_it_is_in_the_way(admin_client):
+    policy_in_force()
+    policy.put_override("acme", 1)
+    add_runs("acme", 2, wake_at=ago(60))
+    claim(1)
+    cancelled, waiting = Run.objects.exclude(claim_token=None).get(), Run.objects.get(claim_token=None)
+    worker = worker_status(worker_id=cancelled.claimed_by, run_ids=[str(cancelled.run_id)])
+    runs.cancel(cancelled.run_id)
+
+    own, behind, of_worker = (
+        page_of(admin_client.get(url))
+        for url in (
+            run_url(cancelled.pk),
+            run_url(waiting.pk),
+            f"/admin/tenantfair/workerstatus/{worker.pk}/change/",
+        )
+    )
+    version = {"expected_version": Partition.objects.get().partition_version}
+    removal = page_of(admin_client.post(partition_url("acme", "remove"), version))
+
+    assert "was asked to stop, and is still executing" in own.text
+    assert f"have yet to stop: {cancelled.run_id}." in behind.text
+    assert "yet to stop" in of_worker.text
+    assert run_url(cancelled.pk) in set(behind.links) & set(of_worker.links)
+    assert "Cancelled tasks have yet to stop." in removal.text

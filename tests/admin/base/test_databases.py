@@ -115,10 +115,10 @@ def test_the_policy_and_a_tenant_change_on_the_database_shown(admin_client):
     form = {
         "max_active": 9,
         "scan_budget": 64,
-        "_pause": "",
         "expected_version": version,
     }
     admin_client.post(url("policy_change", 1) + ON_EAST, form)
+    admin_client.post(url("policy_change", 1) + ON_EAST, form | {"_pause": ""})
 
     assert [(one.cap, one.paused) for one in (policy.get_default(), policy.get_default(using=EAST))] == [
         (3, False),

@@ -136,3 +136,33 @@ def test_an_old_resume_does_not_end_a_newer_pause(stage, subject):
 
     assert is_told(bob)
     assert session.execute(SUBJECTS[subject][1]).fetchone()[0]
+
+
+@pytest.mark.parametrize("subject", ["tenant", "queue", "all"])
+def test_a_form_that_is_reached_by_back_saves_no_old_value(stage, subject):
+    site, session, (ada, bob) = stage
+    session.execute(RESET)
+    prepare(site, ada, subject, "cap 7")()
+    prepare(site, bob, subject, "cap 2")()
+
+    ada.go_back()
+    other, value = {"tenant": ("weight", "3"), "queue": ("rate", "5/m"), "all": ("scan_budget", "40")}[
+        subject
+    ]
+    ada.locator(f"[name={other}]").fill(value)
+    press(ada, "Save")
+
+    assert session.execute(SUBJECTS[subject][1]).fetchone()[2] == 2
+
+
+@pytest.mark.parametrize("subject", ["tenant", "all"])
+def test_a_pause_from_an_old_page_is_accepted_and_changes_nothing_else(stage, subject):
+    site, session, (ada, bob) = stage
+    session.execute(RESET)
+    pause = prepare(site, ada, subject, "hold")
+    prepare(site, bob, subject, "cap 2")()
+
+    pause()
+
+    assert not is_told(ada)
+    assert session.execute(SUBJECTS[subject][1]).fetchone() == (True, False, 2)

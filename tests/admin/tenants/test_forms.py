@@ -24,6 +24,7 @@ from tests.support.admin_pages import (
     person,
     run_url,
     runs_url,
+    versions_at,
 )
 from tests.support.factories import claim, worker_status
 from tests.support.monitoring.figures import add_runs, ago
@@ -62,8 +63,9 @@ def stored():
 
 
 def test_one_form_sets_and_resets_the_cap_and_every_option(staff):
-    values = form(max_active=3, weight=5, rate="100 / min", burst="1,000", parent="org", _pause="")
+    values = form(max_active=3, weight=5, rate="100 / min", burst="1,000", parent="org")
     assert staff.post(ACME, values).status_code == 302
+    assert staff.post(ACME, values | {"_pause": ""}).status_code == 302
     one = policy.inspect("acme")
     assert (one.cap, one.weight, one.rate, one.burst, one.parent, one.paused) == (
         3,
@@ -73,7 +75,7 @@ def test_one_form_sets_and_resets_the_cap_and_every_option(staff):
         "org",
         True,
     )
-    assert "Weight: 2 -> 5, Rate: None -> 100/m" in LogEntry.objects.get().change_message
+    assert "Weight: 2 -> 5, Rate: None -> 100/m" in LogEntry.objects.earliest("pk").change_message
     assert page_of(staff.get(ACME)).fields["parent"] == ["org"]
     staff.post(ACME, form(weight="", _resume="", expected_version=one.override_version))
     assert policy.list_scopes(10) == []
@@ -177,7 +179,7 @@ def test_the_actions_pause_and_resume_and_need_the_permission(staff):
 
 
 def test_the_policy_page_pauses_and_resumes_all_tenants(staff):
-    shown = POLICY | {"expected_version": 1}
+    shown = page_of(staff.get(POLICY_URL)).fields
     assert person("view_policy", name="viewer").post(POLICY_URL, shown | {"_pause": ""}).status_code == 403
     staff.post(POLICY_URL, shown | {"_pause": ""})
     assert "it is now paused" in page_of(staff.post(POLICY_URL, shown | {"_resume": ""})).text
@@ -270,3 +272,12 @@ def test_a_rate_has_the_thousands_separator_of_the_readers_language(language, th
         assert RateField().clean(f"{thousands} per hour") == "1500/h"
         with pytest.raises(ValidationError):
             RateField().clean(f"{fraction}/h")
+
+
+def test_emptying_a_weight_of_one_changes_nothing():
+    policy.configure("acme", cap=3, weight=None)
+    staff, url = person("override_cap", name="ada"), partition_url("acme")
+
+    answer = staff.post(url, versions_at(staff, url) | {"max_active": 3, "weight": ""}, follow=True)
+
+    assert messages_of(answer) == ["Nothing was changed."]

@@ -76,7 +76,7 @@ def test_running_work_is_left_to_end_and_nothing_new_starts():
 
     run_in("queued")
     assert not claim().leases
-    assert PeriodicTask.objects.get().enabled
+    assert not PeriodicTask.objects.get().enabled
     accepted = []
 
     def finish(so_far):

@@ -7,7 +7,7 @@ from django.db.models.functions import Now
 from django.utils import timezone
 
 from tenantfair import runs, task
-from tenantfair.models import WorkerStatus
+from tenantfair.models import PeriodicTask, WorkerStatus
 from tenantfair.worker import Worker
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.factories import LONG_AGO, lease_of, policy_in_force, run_in
@@ -61,3 +61,15 @@ def test_a_removal_succeeds_only_after_the_task_has_stopped(settings):
         early = runs.remove_tenant("acme", timeout=3)
         steps.wait()
         assert (early.running, runs.remove_tenant("acme").removed) == (1, True)
+
+
+def test_periodic_tasks_stop_ticking_while_a_removal_waits():
+    for tenant in ("acme", "globex"):
+        PeriodicTask.objects.create(
+            tenant=tenant, name="sum", task="tests.support.tasks.add", every=1, args=[1, 2]
+        )
+    run_in("claimed", claimed_at=timezone.now())
+
+    assert not runs.remove_tenant("acme", timeout=0).removed
+
+    assert dict(PeriodicTask.objects.values_list("tenant", "enabled")) == {"acme": False, "globex": True}

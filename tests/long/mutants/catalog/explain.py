@@ -6,7 +6,7 @@ MUTANTS = (
     Mutant(
         "explain-admitted",
         "A cap or a rate is not the reason why an admitted run waits.",
-        SqlFunction("tenantfair_holding_limit", "AND p_run.tenant_admitted_at IS NULL", ""),
+        SqlFunction("tenantfair_holding_limit", "p_run.tenant_admitted_at IS NOT NULL", "false"),
         "runs/explanation/test_diagnosis.py::test_a_run_that_was_given_back_keeps_its_slot_and_is_not_held_by_the_cap",
     ),
     Mutant(

@@ -23,7 +23,7 @@ from pretalx.settings import *  # noqa: F403
 from pretalx.settings import INSTALLED_APPS, STATICFILES_DIRS, STORAGES
 
 INSTALLED_APPS += ["django_celery_beat"]
-EMAIL_BACKEND = "tests.long.celery.products.mail.EmailBackend"
+EMAIL_BACKEND = "django.core.mail.backends.filebased.EmailBackend"
 EMAIL_FILE_PATH = FOLDER / "mail"
 STORAGES["staticfiles"] = {"BACKEND": "django.contrib.staticfiles.storage.StaticFilesStorage"}
 STATICFILES_DIRS += [Path(pretalx.__file__).with_name("frontend") / "schedule-editor/dist"]

@@ -21,5 +21,5 @@ os.environ.update(
 
 from pretix.settings import *  # noqa: F403
 
-EMAIL_BACKEND = "tests.long.celery.products.mail.EmailBackend"
+EMAIL_BACKEND = "django.core.mail.backends.filebased.EmailBackend"
 EMAIL_FILE_PATH = FOLDER / "mail"

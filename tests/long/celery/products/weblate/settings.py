@@ -18,7 +18,7 @@ DATABASES["default"].update(NAME="postgres", USER="postgres", HOST="")
 CACHES["default"]["LOCATION"] = CACHE_URL
 CACHES["avatar"]["LOCATION"] = f"{CACHE_DIR}/avatar"
 CELERY_BROKER_URL = CELERY_RESULT_BACKEND = OLD_BROKER_URL
-EMAIL_BACKEND = "tests.long.celery.products.mail.EmailBackend"
+EMAIL_BACKEND = "django.core.mail.backends.filebased.EmailBackend"
 EMAIL_FILE_PATH = FOLDER / "mail"
 # The background checks include one for a newer release.
 ENABLE_AVATARS = WEBSITE_ALERTS_ENABLED = BACKGROUND_ADMIN_CHECKS = False

@@ -46,7 +46,7 @@ def from_lease(task: AnyTask, lease: Lease) -> AnyTaskResult:
     """Return the RUNNING result of a leased run, made from the lease alone."""
     if (task.queue_name, task.priority) != (lease.queue_name, lease.priority):
         task = copy_task(task, queue_name=lease.queue_name, priority=lease.priority)
-    return RunResult(
+    result = RunResult(
         task=task,
         id=str(lease.run_id),
         status=TaskResultStatus.RUNNING,
@@ -54,12 +54,15 @@ def from_lease(task: AnyTask, lease: Lease) -> AnyTaskResult:
         started_at=lease.started_at,
         finished_at=None,
         last_attempted_at=lease.claimed_at,
-        args=lease.args,
-        kwargs=lease.kwargs,
+        args=[],
+        kwargs={},
         backend=lease.backend,
         errors=task_errors(lease.errors),
         worker_ids=list(lease.worker_ids),
     )
+    # They have just come from JSON. The constructor would normalize them, which is slow for large ones.
+    change(result, args=lease.args, kwargs=lease.kwargs)
+    return result
 
 
 def task_errors(records: list[Any]) -> list[TaskError]:

@@ -20,10 +20,9 @@ from typing import Final
 
 from tenantfair.claim.records import Call
 from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.pacing import LONGEST_WAIT_SECONDS
 from tenantfair.worker.pool import ThreadShare
 
-# No task starts later than this after its claim.
-_PATIENCE_SECONDS: Final = 0.2
 # A run of this length is not short, however slow the claims are.
 _LONGEST_SHORT_RUN: Final = 0.02
 # By how much a short run in a thread may outlast a claim. It shares the GIL with claims and outcomes.
@@ -49,7 +48,7 @@ class ClaimAhead:
         self._credit = 0
         self._last_end = clock()
         # A moving average.
-        self._claim_seconds = 0.0
+        self.claim_seconds = 0.0
         # Whether a tenant has lost its turn to a lease that was given back, and the cursor of one lap later.
         self._owes_turns = False
         self._lap_end: tuple[int, int] | None = None
@@ -71,7 +70,7 @@ class ClaimAhead:
 
     def note_claim(self, call: Call, seconds: float) -> None:
         with self._lock:
-            self._claim_seconds += (min(seconds, _LONGEST_SHORT_RUN) - self._claim_seconds) / 4
+            self.claim_seconds += (min(seconds, _LONGEST_SHORT_RUN) - self.claim_seconds) / 4
             if self._owes_turns:
                 laps, cursor = call.before
                 self._lap_end = self._lap_end or (laps + 1, cursor)
@@ -83,10 +82,10 @@ class ClaimAhead:
         margin = _MARGIN_SECONDS if in_thread else 0.0
         with self._lock:
             # With few threads, even short runs can be too long for so many leases.
-            is_behind = self._longest_wait() > _PATIENCE_SECONDS / 2
-            if self._owes_turns or seconds > _PATIENCE_SECONDS or self._has_stalled():
+            is_behind = self._longest_wait() > LONGEST_WAIT_SECONDS / 2
+            if self._owes_turns or seconds > LONGEST_WAIT_SECONDS or self._has_stalled():
                 self._credit = 0
-            elif is_behind or seconds >= min(self._claim_seconds + margin, _LONGEST_SHORT_RUN):
+            elif is_behind or seconds >= min(self.claim_seconds + margin, _LONGEST_SHORT_RUN):
                 self._credit = max(self._credit - _PENALTY, 0)
             elif not self._threads.can_lend:
                 return  # it ran on the reserve, which says nothing about the threads that leases wait for
@@ -109,13 +108,13 @@ class ClaimAhead:
         with self._lock:
             if not (self._waiting and self._threads.can_lend):
                 return None
-            if self._longest_wait() <= _PATIENCE_SECONDS and self._threads.take(1, is_ahead=True):
+            if self._longest_wait() <= LONGEST_WAIT_SECONDS and self._threads.take(1, is_ahead=True):
                 return self._pop()
             return None
 
     def take_overdue(self) -> list[HeldLease]:
         with self._lock:
-            is_overdue = self._longest_wait() > _PATIENCE_SECONDS
+            is_overdue = self._longest_wait() > LONGEST_WAIT_SECONDS
         return self.take_all() if is_overdue else []
 
     def take_all(self) -> list[HeldLease]:
@@ -140,7 +139,7 @@ class ClaimAhead:
 
     def _has_stalled(self) -> bool:
         """Return whether no task has ended lately. Short runs before a pause say nothing about the next."""
-        return self._clock() - self._last_end > _PATIENCE_SECONDS
+        return self._clock() - self._last_end > LONGEST_WAIT_SECONDS
 
     def _longest_wait(self) -> float:
         return self._clock() - self._waiting[0][0] if self._waiting else 0.0

@@ -36,8 +36,11 @@ class HeldLease:
     has_thread: bool = False
     # Its row in the table that is shared with the watchdog and the supervisor.
     row: int | None = None
-    # When it got its thread.
+    # When the worker received it, and when it got its thread.
+    claimed_at: float = field(default_factory=time.monotonic)
     taken_at: float = field(default_factory=time.monotonic)
+    # Whether its tenant is quiet beside a flood, so that its outcome waits for no fuller batch.
+    is_quiet: bool = False
     # Whether the completer has its outcome.
     ended: bool = False
     # Kills the task process of the attempt. None for a task that runs in a thread.

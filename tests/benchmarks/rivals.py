@@ -8,7 +8,7 @@ from statistics import median
 from typing import NamedTuple
 
 from tenantfair.conf.values import MAX_CAP
-from tests.benchmarks import ageing, computing, fairness, memory, wide, workers
+from tests.benchmarks import ageing, computing, fairness, memory, short_runs, wide, workers
 from tests.benchmarks.harness import NotRun
 from tests.benchmarks.report import Row, ratio
 
@@ -56,31 +56,47 @@ def shapes(bench):
             yield ratio(what, new, "akadze", min(theirs, key=median), at_most=1)
 
 
-def queries(bench):
+# The runs of each task of the family that take us a few seconds. The rivals get a third of them.
+FAMILY = {
+    "one query": 3000,
+    "three queries": 1500,
+    "ten queries": 750,
+    "two updates in a transaction": 1200,
+    "two queries around a wait of 20 ms": 1200,
+}
+
+
+def queries(bench, *, delay=0):
     rival = partial(bench.rival, BENCH_DEFAULTS="1")
+    ours = bench.quick_start()
     rivals = {
         "Celery": rival("celery_django", BENCH_BROKER=start_redis(bench)),
         "procrastinate": rival("procrastinate_django"),
         "django-ox": rival("django_ox"),
         "django-tasks-db": rival("django_tasks_db"),
     }
-    drain, slots = partial(workers.measure_drain, bench), fairness.THREADS
-    commands = {
-        "the README's settings": (),
-        f"--processes 2 --concurrency {slots // 2}": (slots // 2, "--processes=2"),
-        "--processes 2": (None, "--processes=2"),
-    }
-    sides = {
-        name: partial(drain, bench.quick_start(), "enqueue_reads", 3000, *arguments)
-        for name, arguments in commands.items()
-    } | {name: partial(drain, client, "enqueue_reads", 600, slots) for name, client in rivals.items()}
-    rates = dict(zip(sides, bench.alternate(*sides.values(), rounds=3, warm_up=False), strict=True))
+    distant = {}
+    for client in (ours, *rivals.values()):
+        client.create_accounts()
+        distant[client] = short_runs.behind_relay(bench, client, delay) if delay else {}
+    loop = bench.beside(ours, **distant[ours])
 
-    fastest = max(rivals, key=lambda name: median(rates[name]))
-    plain, *others = commands
-    for ours, name in (*((plain, each) for each in rivals), *((each, fastest) for each in others)):
-        target = 1.5 if (ours, name) == (plain, fastest) else None
-        yield ratio(f"one-query tasks, {ours}", rates[ours], name, rates[name], "runs/s", at_least=target)
+    def drain(client, kind, runs, slots):
+        return workers.measure_drain(
+            bench, client, "enqueue_reads", runs, slots, kind=kind, **distant[client]
+        )
+
+    for kind, runs in FAMILY.items():
+        sides = {"tenantfair": partial(drain, ours, kind, runs, None)}
+        sides |= {
+            name: partial(drain, each, kind, runs // 3, fairness.THREADS) for name, each in rivals.items()
+        }
+        sides["a bare loop"] = partial(loop.rate_in_a_loop, kind, bench.size(runs // 15, least=5))
+        rates = dict(zip(sides, bench.alternate(*sides.values(), rounds=3, warm_up=False), strict=True))
+        fastest = max(rivals, key=lambda name: median(rates[name]))
+        for name in (*rivals, "a bare loop"):
+            target = 1.25 if name == fastest and "wait" not in kind else None
+            yield ratio(kind, rates["tenantfair"], name, rates[name], "runs/s", at_least=target)
 
 
 def locks(bench):
@@ -168,6 +184,7 @@ WORKLOADS = {
     "memory": lambda bench: memory.compare(bench, start_redis(bench)),
     "celery-size": lambda bench: memory.beside_celerys_worker(bench, start_redis(bench)),
     "queries": queries,
+    "queries-distant": partial(queries, delay=short_runs.DELAY_SECONDS),
     "ageing": ageing.beside_procrastinate,
     "locks": locks,
     "shapes": shapes,

@@ -14,8 +14,6 @@ from tests.support.releases import LAST_RELEASE
 
 ROUNDS = 4
 DELAY_SECONDS = 0.001
-# The release with the fastest empty tasks, and the settings of its README.
-FASTEST_EMPTY = "0.10.0", {"DEFAULTS": "0.9"}
 
 
 class Flood(NamedTuple):
@@ -27,12 +25,16 @@ class Flood(NamedTuple):
     at_least: float = 0.97
 
 
-ONE_QUERY = Flood("one-query tasks", ("one query",), 1200, 1.35)
-EMPTY = Flood("empty tasks", ("empty",), 3000, 1)
-OTHERS = (
+TEN_QUERIES = Flood("ten-query tasks", ("ten queries",), 400, 1.2)
+FLOODS = (
+    Flood("empty tasks", ("empty",), 3000),
+    Flood("one-query tasks", ("one query",), 1500),
+    Flood("three-query tasks", ("three queries",), 800, 1.2),
+    TEN_QUERIES,
+    Flood("two updates", ("two updates in a transaction",), 700, 1.2),
+    Flood("two queries around a wait", ("two queries around a wait of 20 ms",), 600),
     Flood("sleeps of 5 ms", ("5 ms",), 1200),
     Flood("sleeps of 100 ms", ("100 ms",), 170),
-    Flood("ten-query tasks", ("ten queries",), 250),
     Flood("a mix of all", ("empty", "one query", "5 ms", "100 ms", "ten queries"), 600),
 )
 IN_POOL = Flood("one-query tasks in the process pool", ("one query",), 600)
@@ -41,47 +43,51 @@ POOL = (workers.POOL_SLOTS, "--pool=processes")
 
 def rates(bench, *, delay=0):
     with _sides(bench, None, delay=delay) as sides:
-        for flood in (ONE_QUERY, *OTHERS):
+        for flood in FLOODS:
             yield _rate_row(bench, sides, flood)
     with _sides(bench, *POOL, delay=delay) as sides:
         yield _rate_row(bench, sides, IN_POOL)
 
 
-def empty(bench):
-    release, settings = FASTEST_EMPTY
-    with _sides(bench, None, older=bench.quick_start(released=release, **settings)) as sides:
-        yield _rate_row(bench, sides, EMPTY, release)
-
-
 def starts(bench):
     with _sides(bench, None) as sides:
         yield _start_row(bench, sides, "a lone run", None)
-        for flood in (ONE_QUERY, EMPTY, *OTHERS):
+        for flood in FLOODS:
             yield _start_row(bench, sides, f"a quiet tenant's beside {flood.what}", flood)
     with _sides(bench, *POOL) as sides:
         yield _start_row(bench, sides, f"a quiet tenant's beside {IN_POOL.what}", IN_POOL)
 
 
+def neighbours(bench):
+    """Measure what a flood of ten-query tasks costs a quiet tenant, and one with a cap of one."""
+    for settings in ({}, {"RESERVE_PROCESS": False}):
+        where = " in one process" if settings else ""
+        with _sides(bench, None, **settings) as sides:
+            yield _start_row(bench, sides, f"a quiet tenant's beside {TEN_QUERIES.what}{where}", TEN_QUERIES)
+            yield _capped_row(bench, sides, f"runs under a cap of 1 beside them{where}", TEN_QUERIES)
+
+
 @contextmanager
-def _sides(bench, *arguments, delay=0, older=None):
-    """Yield the client, the worker and its log, for the working tree and for a release."""
+def _sides(bench, *arguments, delay=0, **settings):
+    """Yield the client, the worker and its log, for the working tree and for the last release."""
     with bench.scope():
         sides = []
-        for client in (bench.quick_start(), older or bench.quick_start(released=True)):
-            distant = _behind_relay(bench, client, delay) if delay else {}
+        for client in (bench.quick_start(**settings), bench.quick_start(released=True, **settings)):
+            client.create_accounts()
+            distant = behind_relay(bench, client, delay) if delay else {}
             worker, log = bench.cleanup.enter_context(
                 workers.running_worker(bench, client, *arguments, **distant)
             )
             sides.append((client, worker, log))
         for client, worker, log in sides:
-            if arguments != POOL:  # it has no reserve's process
+            if arguments != POOL and not settings:  # those have no reserve's process
                 workers.wait_until_whole(client, worker)
             client.enqueue_quiet("first")
             workers.read_log(log, 1, worker)
         yield sides
 
 
-def _behind_relay(bench, client, seconds):
+def behind_relay(bench, client, seconds):
     """Return the variables with which a worker reaches the database of `client` across a delay."""
     folder = bench.cleanup.enter_context(tempfile.TemporaryDirectory())
     relay = Client([*client.command[:-1], "relay"], client.environment)
@@ -91,7 +97,7 @@ def _behind_relay(bench, client, seconds):
     return {"BENCH_URL": client.environment["BENCH_URL"].replace(str(bench.server.socket_dir), folder)}
 
 
-def _rate_row(bench, sides, flood, release=LAST_RELEASE):
+def _rate_row(bench, sides, flood):
     runs = bench.size(flood.runs, least=50)
 
     def rate(client, worker, log):
@@ -103,7 +109,26 @@ def _rate_row(bench, sides, flood, release=LAST_RELEASE):
         return (len(ends) - 1) / (ends[-1] - ends[0])
 
     new, old = bench.alternate(*(partial(rate, *side) for side in sides), rounds=ROUNDS)
-    return ratio(flood.what, new, release, old, "runs/s", at_least=flood.at_least)
+    return ratio(flood.what, new, LAST_RELEASE, old, "runs/s", at_least=flood.at_least)
+
+
+def _capped_row(bench, sides, what, flood):
+    runs = bench.size(flood.runs, least=50)
+
+    def rate(client, worker, log):
+        log.write_text("")
+        client.enqueue_kinds(flood.kinds, runs, 2)
+        client.enqueue_capped(10 * runs)
+        lines = workers.read_log(log, 1, worker)
+        while len(ends := [end for end, sent_at in lines if not sent_at]) < runs:
+            lines = workers.read_log(log, len(lines) + runs - len(ends), worker)
+        client.cancel_capped()
+        client.vacuum()
+        first, last = ends[runs // 5], ends[-1]
+        return max(sum(first < start < last for start, sent_at in lines if sent_at), 1) / (last - first)
+
+    new, old = bench.alternate(*(partial(rate, *side) for side in sides), rounds=ROUNDS, warm_up=False)
+    return ratio(what, new, LAST_RELEASE, old, "runs/s", at_least=1)
 
 
 def _start_row(bench, sides, what, flood):
@@ -131,6 +156,6 @@ def _start_row(bench, sides, what, flood):
 WORKLOADS = {
     "short": rates,
     "short-distant": partial(rates, delay=DELAY_SECONDS),
-    "short-empty": empty,
     "short-starts": starts,
+    "short-neighbours": neighbours,
 }

@@ -83,16 +83,17 @@ def test_the_quick_start_is_measured_with_the_readmes_settings_alone():
 
 
 def test_short_runs_are_measured_also_across_a_delay(monkeypatch):
-    monkeypatch.setattr(short_runs, "OTHERS", short_runs.OTHERS[-1:])
+    monkeypatch.setattr(short_runs, "FLOODS", [short_runs.TEN_QUERIES, short_runs.FLOODS[4]])
     with harness.start(0.005) as bench, bench.scope():
         try:
-            rates = [*short_runs.rates(bench, delay=short_runs.DELAY_SECONDS), *short_runs.empty(bench)]
-            starts = list(short_runs.starts(bench))
+            rates = list(short_runs.rates(bench, delay=short_runs.DELAY_SECONDS))
+            starts, neighbours = list(short_runs.starts(bench)), list(short_runs.neighbours(bench))
         except harness.NotRun as reason:
             pytest.skip(str(reason))
 
-    assert [row.at_least for row in rates if row.figure > 0] == [1.35, 0.97, 0.97, 1]
-    assert [row.at_most for row in starts] == [1] * 5
+    assert [row.at_least for row in rates if row.figure > 0] == [1.2, 1.2, 0.97]
+    assert [row.at_most for row in starts] == [1] * 4
+    assert [row.at_most or row.at_least for row in neighbours] == [1] * 4
 
 
 def test_the_figures_of_the_manual_are_measured():

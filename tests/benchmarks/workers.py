@@ -43,12 +43,12 @@ def measure(bench, client, runs=5000, processes=1):
     return (len(starts) - 1) / (starts[-1] - starts[0]), 1000 * median(waits)
 
 
-def measure_drain(bench, client, enqueue, runs, slots=None, *flags):
+def measure_drain(bench, client, enqueue, runs, slots=None, *flags, kind=None, **variables):
     """Return the runs a second of one worker, on a backlog from the adapter's function `enqueue`."""
     runs = bench.size(runs, least=50)
-    getattr(client, enqueue)(runs)
+    getattr(client, enqueue)(runs, *filter(None, [kind]))
     client.vacuum()
-    with running_worker(bench, client, slots, *flags) as (worker, log):
+    with running_worker(bench, client, slots, *flags, **variables) as (worker, log):
         # The first fifth is warm-up.
         times = sorted(moment for moment, _ in read_log(log, runs, worker))[runs // 5 :]
         _wait_for_last_writes(client, worker)

@@ -177,6 +177,9 @@ class DispatcherRig:
     def expect(self, leases: list[HeldLease]) -> None:
         """Do nothing: no run is isolated here."""
 
+    def queued_seconds(self) -> float:
+        return 0.0
+
     def discard_sessions(self) -> None:
         """Do nothing: no task runs here."""
 

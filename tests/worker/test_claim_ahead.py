@@ -10,7 +10,7 @@ from tenantfair import policy, runs
 from tenantfair.claim.records import Call
 from tenantfair.models import Run
 from tenantfair.runs import Completed
-from tenantfair.worker import EXIT_DRAINED, Worker
+from tenantfair.worker import EXIT_DRAINED, Worker, pacing
 from tenantfair.worker.claim_ahead import ClaimAhead
 from tenantfair.worker.context import Activity
 from tenantfair.worker.pool import ThreadPool, ThreadShare
@@ -357,22 +357,35 @@ class TestWorker:
         assert (certificate.violations, certificate.holds) == ([], True)
         assert certificate.judged >= 7
 
-    def test_outcomes_are_stored_in_full_batches_while_leases_wait(self, monkeypatch):
+    @pytest.mark.parametrize("in_hand", ["leases", "jobs"])
+    @pytest.mark.parametrize(
+        ("last", "count"), [("fills the batch", 32), ("is quiet", 3), ("meets a drain", 3)]
+    )
+    def test_outcomes_are_stored_together_while_work_is_in_hand(self, monkeypatch, in_hand, last, count):
         sizes, settle = [], runs.settle
-        monkeypatch.setattr(completer, "_FILL_SECONDS", LONGEST_WAIT_SECONDS * 2)
+        monkeypatch.setattr(pacing, "LONGEST_WAIT_SECONDS", LONGEST_WAIT_SECONDS * 4)
         monkeypatch.setattr(runs, "settle", lambda batch, using: sizes.append(len(batch)) or settle(batch))
         context = worker_context(threads=1)
         context.connections.probe()
-        context.ahead.add(leases("a"))
         storing = completer.Completer(context)
+        if in_hand == "leases":
+            context.ahead.add(leases("a"))
+        else:
+            storing.queued_seconds = lambda: LONGEST_WAIT_SECONDS * 2
         ended = in_django_thread(storing.run)
         try:
-            for _ in range(32):
-                lease = claimed_lease()
-                storing.put(hold(context, lease), Completed(lease, None), SHORT)
+            for left in reversed(range(count)):
+                held = hold(context, claimed_lease())
+                held.is_quiet = not left and last == "is quiet"
+                if not left and last == "meets a drain":
+                    with storing._changed:  # together, or the others would be stored before it
+                        context.leases.draining.set()
+                        storing.put(held, Completed(held.lease, None), SHORT)
+                else:
+                    storing.put(held, Completed(held.lease, None), SHORT)
             until(lambda: len(context.leases) == 0, "the outcomes are stored")
         finally:
             storing.stop()
             ended.result(LONGEST_WAIT_SECONDS)
 
-        assert sizes == [32]
+        assert sizes == [count]

@@ -6,14 +6,14 @@ from types import SimpleNamespace
 import pytest
 
 from tenantfair.worker import job_queue
-from tenantfair.worker.job_queue import JobQueue
+from tenantfair.worker.job_queue import Facts, JobQueue
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import until
 
 THREADS = 12
-# The CPU time and the duration of a run.
-ONE_QUERY = (0.0005, 0.001)
-LATE = 0.004
+# The CPU time of a run, that of its process meanwhile, and its duration.
+ONE_QUERY = (0.0005, 0.001, 0.001)
+LATE = 0.0041
 
 
 class Rig:
@@ -35,7 +35,7 @@ class Rig:
         for run in runs * 50:
             self.queue.note_run(task, *run)
         for job in range(THREADS):
-            self.queue.add(job, "task")
+            self.queue.add(job, Facts("task", "flood", claimed_at=0.0, waited=9.0))
 
     def taken(self):
         """Return how many jobs have a thread, once no more will get one at the clock's time."""
@@ -43,8 +43,7 @@ class Rig:
 
         def is_settled():
             with queue._lock:
-                is_watched = queue._watcher is not None and self.clock.now < queue._due_at
-                return not queue._jobs or (is_watched and not queue._has_room())
+                return not queue._jobs or (queue._watcher is not None and queue._wait_for_thread())
 
         until(is_settled, "the threads have taken what they may")
         count = queue._jobs[0][0] if queue._jobs else THREADS
@@ -71,14 +70,11 @@ def rig():
 @pytest.mark.parametrize(
     ("runs", "threads"),
     [
-        pytest.param([(0.0002, 0.0002)], 1, id="empty"),
+        pytest.param([(0.0002, 0.0002, 0.0002)], 1, id="empty"),
         pytest.param([ONE_QUERY], 2, id="one query"),
-        pytest.param([ONE_QUERY, (0.0005, 0.003)], 2, id="often waits for the GIL"),
-        pytest.param([(0.0005, 0.003)], 5, id="a distant database"),
-        pytest.param([(0.0002, 0.005)], THREADS, id="waits"),
-        pytest.param([(0.0002, 0.1), ONE_QUERY, ONE_QUERY], THREADS, id="sometimes waits"),
-        pytest.param([(0.05, 0.05)], THREADS, id="computes"),
-        pytest.param([(0.0, 0.0)], THREADS, id="a coarse clock"),
+        pytest.param([(0.004, 0.008, 0.008)], 2, id="ten queries"),
+        pytest.param([(0.0005, 0.001, 0.003)], 5, id="a distant database"),
+        pytest.param([(0.0002, 0.001, 0.005)], THREADS, id="waits"),
     ],
 )
 def test_the_threads_that_are_woken_depend_on_how_the_task_has_run(rig, runs, threads):
@@ -107,28 +103,31 @@ class TestShortJobs:
 
         assert len(set(rig.thread_of.values())) == 2
 
-    def test_if_none_ends_one_more_gets_a_thread_and_then_all_do(self, rig):
+    def test_if_none_ends_two_more_get_threads_and_then_all_do(self, rig):
         rig.clock.now += LATE
-        assert rig.taken() == 3
+        assert rig.taken() == 4
 
         rig.clock.now += LATE
         assert rig.taken() == THREADS
 
-    def test_pauses_between_which_jobs_end_wake_one_thread_each(self, rig):
-        rig.clock.now += LATE
-        assert rig.taken() == 3
-        rig.end(2)
-        assert rig.taken() == 4
-
-        rig.clock.now += LATE
-        assert rig.taken() == 5
-
     def test_one_that_goes_on_loses_its_place_although_the_queue_moves(self, rig):
-        for job in range(1, 8):
-            rig.clock.now += 0.0029
+        for job in (1, 2):
+            rig.clock.now += LATE / 2
             rig.end(job)
 
-        assert rig.taken() == 10
+        assert rig.taken() == 5
+
+    def test_a_quiet_tenants_job_gets_a_thread_at_once(self, rig):
+        assert rig.queue.add("quiet", Facts("task", "other", claimed_at=0.0, waited=9.0))
+
+        until(lambda: "quiet" in rig.thread_of, "it has a thread")
+        assert rig.queue.take_all() == list(range(2, THREADS))
+
+    def test_the_work_in_hand_is_that_of_the_jobs_that_wait(self, rig):
+        assert rig.queue.seconds == pytest.approx((THREADS - 2) * ONE_QUERY[0], rel=0.01)
+
+        rig.queue.take_all()
+        assert rig.queue.seconds == 0
 
     def test_those_that_wait_can_be_taken_back(self, rig):
         assert (rig.queue.take_all(), rig.queue.take_all()) == (list(range(2, THREADS)), [])

@@ -2,7 +2,7 @@
 
 Every adapter has `install()`. Those whose workers are measured have `enqueue_backlog(runs)`, `enqueue_one()`
 and `work(slots)`, and a task that calls `record()`. Those with coroutines also have `enqueue_naps(runs)`, for
-a task that awaits `nap()`, and those with Django have `enqueue_reads(runs)`, for one that calls `read_row()`.
+a task that awaits `nap()`, and those with Django have `enqueue_reads(runs, kind)`, for `read_row()`.
 For fairness, `enqueue_flood(tenant, lengths)` sends tasks that log their end, and `enqueue_quiet(tenant)` a
 no-op. `enqueue_same(tenant)` sends the floods' task, which then logs its start instead.
 `enqueue_imports(tenant, runs, rows)` is for `parse_rows()`, and `enqueue_report(tenant)` for ten queries.
@@ -13,18 +13,22 @@ import asyncio
 import csv
 import json
 import os
+import random
 import sys
 import time
-from functools import cache
+from functools import cache, partial
 
 import django
 import psycopg
 from django.apps import apps
 from django.conf import settings
+from django.db import transaction
+from django.db.models import F
 from psycopg.conninfo import conninfo_to_dict
 
 # As in the README.
 KEPT_CONNECTIONS = {"CONN_MAX_AGE": 60, "CONN_HEALTH_CHECKS": True}
+ACCOUNTS = 10_000
 URL = os.environ["BENCH_URL"]
 # What the product does against floods, if anything.
 REMEDY = os.environ.get("BENCH_REMEDY")
@@ -50,10 +54,59 @@ def record(enqueued_at):
     os.write(_starts(), f"{time.time()} {enqueued_at}\n".encode())
 
 
-def read_row():
-    """Read one row through the ORM, and log the end. This is all that a one-query task does."""
-    apps.get_model("contenttypes.ContentType").objects.get(pk=1)
+def _rows():
+    return apps.get_model("contenttypes.ContentType").objects
+
+
+def _read(count):
+    for _ in range(count):
+        _rows().get(pk=1)
+
+
+def _update():
+    from tests.benchmarks.adapters.accounts import Account
+
+    # Rows at random, so that the runs seldom wait for each other's locks.
+    with transaction.atomic():
+        first = 2 * random.randrange(ACCOUNTS // 2)
+        for number in (first, first + 1):
+            Account.objects.filter(pk=number).update(balance=F("balance") + 1)
+
+
+def _call_service():
+    _read(1)
+    time.sleep(0.02)
+    _read(1)
+
+
+FAMILY = {
+    "one query": partial(_read, 1),
+    "three queries": partial(_read, 3),
+    "ten queries": partial(_read, 10),
+    "two updates in a transaction": _update,
+    "two queries around a wait of 20 ms": _call_service,
+}
+
+
+def create_accounts():
+    """Create the table that the family's updates write."""
+    with psycopg.connect(URL, autocommit=True) as connection:
+        connection.execute(
+            "CREATE TABLE IF NOT EXISTS bench_account (id integer PRIMARY KEY, balance integer)"
+        )
+        rows = "INSERT INTO bench_account SELECT n, 0 FROM generate_series(0, %s) AS n ON CONFLICT DO NOTHING"
+        connection.execute(rows, [ACCOUNTS])
+
+
+def read_row(kind="one query"):
+    """Do the work of a task of the `FAMILY` through the ORM, and log the end."""
+    FAMILY[kind]()
     record(0)
+
+
+def rate_in_a_loop(kind, runs):
+    """Return how often a second one thread can do that without any queue."""
+    return 1000 * runs / timed(lambda: [read_row(kind) for _ in range(runs)])[0]
 
 
 def read_ten_rows(enqueued_at):

@@ -12,8 +12,8 @@ from tests.benchmarks.adapters.celery import app, work  # noqa: E402, F401
 
 
 @app.task(name="reading")
-def reading():
-    read_row()
+def reading(kind="one query"):
+    read_row(kind)
 
 
 @app.task(name="importing")
@@ -39,6 +39,6 @@ def enqueue_report(tenant):
     reporting.delay(time.time())
 
 
-def enqueue_reads(runs):
+def enqueue_reads(runs, kind="one query"):
     for _ in range(runs):
-        reading.delay()
+        reading.delay(kind)

@@ -17,8 +17,8 @@ def noop(enqueued_at):
 
 
 @task
-def reading():
-    read_row()
+def reading(kind="one query"):
+    read_row(kind)
 
 
 def install():
@@ -32,9 +32,9 @@ def enqueue_backlog(runs):
 
 
 @transaction.atomic
-def enqueue_reads(runs):
+def enqueue_reads(runs, kind="one query"):
     for _ in range(runs):
-        reading.enqueue()
+        reading.enqueue(kind)
 
 
 def enqueue_one():

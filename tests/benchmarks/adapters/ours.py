@@ -23,6 +23,7 @@ from django.db import connection, transaction
 from django.db.models.functions import Now
 
 from tests.benchmarks.adapters import (
+    FAMILY,
     become_worker,
     hold,
     nap,
@@ -87,8 +88,8 @@ def query():
 
 
 @task
-def reading():
-    read_row()
+def reading(kind="one query"):
+    read_row(kind)
 
 
 @task
@@ -128,8 +129,7 @@ def segfault(context):
 
 KINDS = {
     "empty": (noop, []),
-    "one query": (reading, []),
-    "ten queries": (reporting, [0]),
+    **{kind: (reading, [kind]) for kind in FAMILY},
     "5 ms": (sleeping, [0.005]),
     "100 ms": (sleeping, [0.1]),
 }
@@ -465,8 +465,8 @@ def enqueue_naps(number):
     enqueue_backlog(number, napping)
 
 
-def enqueue_reads(number):
-    enqueue_backlog(number, reading)
+def enqueue_reads(number, kind="one query"):
+    enqueue_backlog(number, reading, args=[kind])
 
 
 def enqueue_slow_reads(number):
@@ -495,6 +495,16 @@ def enqueue_kinds(names, number, tenants):
     runs.enqueue_many(
         runs.NewRun(task=each, args=args, tenant_id=f"t{n % tenants}") for n, (each, args) in enumerate(kinds)
     )
+
+
+def enqueue_capped(number):
+    """Enqueue empty tasks for a tenant with a cap of one. Unlike a flood's, they log their enqueue."""
+    policy.put_override("capped", 1)
+    runs.enqueue_many([runs.NewRun(task=noop, args=[time.time()], tenant_id="capped")] * number)
+
+
+def cancel_capped():
+    runs.cancel_many(tenant_id="capped")
 
 
 def enqueue_holders(number, gate):

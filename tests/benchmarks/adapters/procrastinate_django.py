@@ -10,16 +10,16 @@ from procrastinate.contrib.django import app  # noqa: E402
 
 
 @app.task(name="reading")
-def reading():
-    read_row()
+def reading(kind="one query"):
+    read_row(kind)
 
 
 def install():
     call_command("migrate", verbosity=0)
 
 
-def enqueue_reads(runs):
-    reading.batch_defer(*[{}] * runs)
+def enqueue_reads(runs, kind="one query"):
+    reading.batch_defer(*[{"kind": kind}] * runs)
 
 
 def work(slots):

@@ -79,7 +79,7 @@ HARMS = HANGS | {
 @task
 def claim_ahead():
     """Make this worker claim ahead from now on, and let the leases wait for ever."""
-    ahead._PROOF, ahead._PATIENCE_SECONDS = -5, 1e9
+    ahead._PROOF, ahead.LONGEST_WAIT_SECONDS = -5, 1e9
     ahead.ClaimAhead.note_run = lambda *_, **__: None
 
 

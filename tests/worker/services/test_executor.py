@@ -43,7 +43,7 @@ def test_tasks_that_wait_for_each_other_all_run_at_once(
     for _ in range(3):
         leases = [claimed_lease() for _ in range(8)]
         for _ in range(100 * were_short):
-            rig.executor._unstarted.note_run(leases[0].task_path, 0.001, 0.001)
+            rig.executor._unstarted.note_run(leases[0].task_path, 0.001, 0.001, 0.001)
         for lease in leases:
             rig.launch(lease)
         for _ in range(8):
@@ -63,7 +63,7 @@ def test_only_a_run_in_a_thread_counts_as_load(monkeypatch: pytest.MonkeyPatch, 
         return Completed(job.held.lease, None)
 
     monkeypatch.setattr(rig.executor, "_attempt", attempt)
-    monkeypatch.setattr(rig.executor._unstarted, "note_run", lambda _, cpu, __: noted.append(cpu > 0))
+    monkeypatch.setattr(rig.executor._unstarted, "note_run", lambda _, cpu, *__: noted.append(cpu > 0))
     rig.launch(claimed_lease())
 
     assert isinstance(rig.next_outcome(), Completed)

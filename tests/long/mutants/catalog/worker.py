@@ -194,7 +194,7 @@ MUTANTS = (
         "A lease that has waited too long for a thread does not start.",
         PythonFunction(
             "tenantfair.worker.claim_ahead.ClaimAhead.take_next",
-            "self._longest_wait() <= _PATIENCE_SECONDS",
+            "self._longest_wait() <= LONGEST_WAIT_SECONDS",
             "True",
         ),
         "worker/test_claim_ahead.py::TestRule::test_an_overdue_lease_does_not_start_although_a_thread_is_free",
@@ -302,5 +302,19 @@ MUTANTS = (
             "tenantfair.worker.services.timeouts.Timeouts.to_finish", "held not in stuck", "False"
         ),
         "contrib/celery/test_starts.py::test_a_drain_timeout_spares_a_task_that_cannot_start_again",
+    ),
+    Mutant(
+        "pacing-longest-wait",
+        "No job waits for a thread for longer than the manual says.",
+        PythonFunction(
+            "tenantfair.worker.pacing.wait_for_thread", "claimed_at + LONGEST_WAIT_SECONDS", "math.inf"
+        ),
+        "worker/test_pacing.py::test_how_long_the_next_job_waits",
+    ),
+    Mutant(
+        "pacing-urgent",
+        "A stop, a drain and a quiet tenant's outcome wait for no batch.",
+        PythonFunction("tenantfair.worker.pacing.wait_for_batch", "is_urgent or outcomes", "outcomes"),
+        "worker/test_pacing.py::test_how_long_outcomes_wait_for_a_fuller_batch",
     ),
 )

@@ -27,4 +27,9 @@ def class_to_raise(asked: type[RetryAfter]) -> type[RetryAfter]:
         asked.__init__(self, *args, **kwargs)
         vars(self).update(vars(retry))  # among them the signature of the next call
 
-    return type(asked.__name__, (asked, Retry), {"__init__": initialise, "__module__": asked.__module__})
+    def reduce(self: RetryAfter) -> tuple[Any, ...]:
+        # This class cannot be imported, and Django's parallel test runner pickles errors.
+        return RetryAfter, (self.wait,), {"hold": self.hold}
+
+    members = {"__init__": initialise, "__reduce__": reduce, "__module__": asked.__module__}
+    return type(asked.__name__, (asked, Retry), members)

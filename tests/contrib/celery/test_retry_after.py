@@ -1,5 +1,6 @@
 """`RetryAfter` retries a Celery task: on a worker, with a hold, and in eager mode."""
 
+import pickle
 from datetime import timedelta
 
 import pytest
@@ -78,6 +79,14 @@ def test_an_eager_task_is_repeated_at_once_up_to_max_retries(task, hold, refusal
 
     assert (result.state, calls) == (state, ["a"] * 3)
     assert not Run.objects.filter(finished_at=None).exists()
+
+
+def test_the_error_of_an_eager_task_can_be_pickled(task):
+    with pytest.raises(RetryAfter) as raised:
+        task.apply(["a", 1, "10m", True], throw=True)
+
+    copy = pickle.loads(pickle.dumps(raised.value))
+    assert (type(copy), copy.wait, copy.hold) == (RetryAfter, "10m", True)
 
 
 def test_a_direct_call_raises_it_to_the_caller(task):

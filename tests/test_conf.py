@@ -136,6 +136,36 @@ def test_durations_and_rates_may_be_text():
     assert type(found.lease_seconds) is int
 
 
+@pytest.mark.parametrize("age", ["7d", "1 week", timedelta(days=7)])
+def test_one_age_is_the_retention_of_every_finished_run(age):
+    assert reading(RETENTION=age).retention == {"completed": 604_800, "failed": 604_800, "cancelled": 604_800}
+
+
+@pytest.mark.parametrize("age", [0, False, 90, 604_800, "", "0", "90", "6m", "6M", "off", "-1d"])
+def test_one_age_without_a_clear_unit_is_refused(age):
+    with pytest.raises(ConfigurationError, match="RETENTION"):
+        reading(RETENTION=age)
+
+
+@pytest.mark.parametrize(
+    ("key", "single"),
+    [
+        ("RETENTION", "7"),
+        ("QUEUE_MAX_WAIT", "1m"),
+        ("QUEUE_CAPS", "3"),
+        ("QUEUE_RATES", "60/m"),
+        ("QUEUE_LIMITS", "5"),
+    ],
+)
+def test_only_the_text_of_a_dictionary_gets_the_advice_to_load_it(key, single):
+    with pytest.raises(ConfigurationError, match=r"json\.loads"):
+        reading(**{key: ' {"failed": "7d"}'})
+    with pytest.raises(ConfigurationError, match="such as") as caught:
+        reading(**{key: single})
+
+    assert "json" not in str(caught.value)
+
+
 @pytest.mark.parametrize(
     ("values", "message"),
     [

@@ -28,6 +28,7 @@ from tenantfair.parsing.quantities import HOUR, MAX_BURST, is_integer, parse_rat
 from tenantfair.parsing.spelling import unknown_keys
 
 _LONGEST_RETENTION = 36_525 * 86_400
+_PRUNED_STATES = ("completed", "failed", "cancelled")
 
 
 def _refused(key: str, wanted: str, value: object, if_text: str = "") -> ConfigurationError:
@@ -126,9 +127,18 @@ def _rate(key: str, value: object) -> str:
         raise ConfigurationError(f"{SETTING}[{key!r}]: {error}") from None
 
 
+def _is_json_object(value: object) -> bool:
+    return isinstance(value, str) and value.lstrip().startswith("{")
+
+
+def _no_dictionary(key: str, wanted: str, value: object) -> ConfigurationError:
+    """Return the error for a value that should be a dictionary. Only JSON is helped by json.loads()."""
+    return _refused(key, wanted, value, "convert it with json.loads()" if _is_json_object(value) else "")
+
+
 def _by_queue(key: str, value: object, what: str) -> Mapping[str, Any]:
     if not isinstance(value, Mapping) or not all(map(is_queue_name, value)):
-        raise _refused(key, f"a dictionary of queue names and {what}", value, "convert it with json.loads()")
+        raise _no_dictionary(key, f"a dictionary of queue names and {what}", value)
     return value
 
 
@@ -157,7 +167,7 @@ def _queue_limits(key: str, value: object) -> dict[str, dict[str, Any]]:
         is_queue_name(queue) and isinstance(limit, Mapping) for queue, limit in value.items()
     ):
         wanted = 'a dictionary of queue names and limits, such as {"llm": {"cap": 20, "rate": "500/m"}}'
-        raise _refused(key, wanted, value, "convert it with json.loads()")
+        raise _no_dictionary(key, wanted, value)
     limits = {}
     for queue, limit in value.items():
         if unknown := unknown_keys(limit, ("cap", "rate", "burst")):
@@ -208,25 +218,27 @@ def options(key: str, value: object) -> dict[str, Any]:
 
 
 def _retention(key: str, value: object) -> dict[str, float]:
+    name = f"{SETTING}[{key!r}]"
+    # A bare number is no age for all states: 0, meant as "off", would delete every finished run.
+    if isinstance(value, str | timedelta) and not _is_json_object(value):
+        return dict.fromkeys(_PRUNED_STATES, _age(name, value))
     if not isinstance(value, Mapping):
-        wanted = "a dictionary with an age for any of 'completed', 'failed' and 'cancelled'"
-        raise _refused(key, wanted, value, "convert it with json.loads()")
-    if unknown := unknown_keys(value, ("completed", "failed", "cancelled")):
-        raise ConfigurationError(f"{SETTING}[{key!r}]: {unknown}")
-    return {state: _age(key, state, age) for state, age in value.items() if age is not None}
+        wanted = "an age such as '7d', or a dictionary of ages for 'completed', 'failed' and 'cancelled'"
+        raise _no_dictionary(key, wanted, value)
+    if unknown := unknown_keys(value, _PRUNED_STATES):
+        raise ConfigurationError(f"{name}: {unknown}")
+    return {state: _age(f"{name}[{state!r}]", age) for state, age in value.items() if age is not None}
 
 
-def _age(key: str, state: str, value: object) -> float:
+def _age(name: str, value: object) -> float:
     # A wrong guess deletes runs. So text needs a unit, and what may mean days or months is refused.
     is_small = isinstance(value, int | float) and 0 < value < HOUR
     if is_small or (isinstance(value, str) and re.fullmatch(r"[1-9][0-9.]*\s*m", value.strip())):
-        raise ConfigurationError(
-            f"{SETTING}[{key!r}][{state!r}] = {value!r} needs a clear unit, as in '90d', '30min' or '90s'"
-        )
+        raise ConfigurationError(f"{name} = {value!r} needs a clear unit, as in '90d', '30min' or '90s'")
     try:
         return read_seconds(value, 0, _LONGEST_RETENTION, unit_required=isinstance(value, str))
     except ValueError as error:
-        raise ConfigurationError(f"{SETTING}[{key!r}][{state!r}] {error}") from None
+        raise ConfigurationError(f"{name} {error}") from None
 
 
 RULES: Final[dict[str, Callable[[str, object], Any]]] = {

@@ -25,7 +25,7 @@ def install(folder: Path) -> Path:
 def test_the_quick_start_works_as_it_is_written(tmp_path_factory: pytest.TempPathFactory) -> None:
     text, installed = section(README, "Quick start"), install(tmp_path_factory.mktemp("wheel"))
     steps = [block for block in blocks(README) if block.text in text]
-    (address,) = re.findall(r"http://127\.0\.0\.1:8000(/[\w/]+)", text)
+    (address,) = re.findall(r"http://127\.0\.0\.1:8000(/[\w/]+)", section(README, "The admin"))
 
     with reading(tmp_path_factory.mktemp("project"), "shop", installed) as reader:
         for block in steps:

@@ -13,7 +13,7 @@ from tests.support.redis_server import private_redis
 DELIBERATE = {
     "rollback": "`.delay()` is part of your transaction.",
     "get in a task": "A task may call `get()`.",
-    "worker_init": "Task processes are new interpreters",
+    "worker_init": "Task processes are forked before the worker is set up",
     "task_revoked": "`task_revoked` is sent where the task ends",
 }
 # The signals whose processes are compared, and those of them that the command sends once.

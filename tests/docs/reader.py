@@ -50,6 +50,7 @@ class Reader:
         self.output: str | None = ""
         self.background: list[subprocess.Popen[str]] = []
         self.printed: list[str] = []  # by the latest background command
+        self.logged = ""  # by all other commands, to standard error
 
     def follow(self, block: Block) -> None:
         match block.language:
@@ -92,6 +93,7 @@ class Reader:
             check=False,
         )
         assert done.returncode == 0, f"{where}: {command}\n{done.stdout}{done.stderr}"
+        self.logged += done.stderr
         return done.stdout
 
     def start(self, command: str) -> subprocess.Popen[str]:

@@ -1,6 +1,7 @@
 """The guides' examples that need a project of their own: its apps, its URLs, its log and its workers."""
 
 import re
+import sys
 
 import pytest
 
@@ -94,6 +95,15 @@ def send_sms(number, text):
 def count_attempts(context):
     send_sms("counted", context.attempt)
 """,
+    "shop/uploads.py": python("running/deploy.md", "Limit one task's memory")[0]
+    + """
+def parse(size):
+    bytes(size)  # reserves the memory without touching it
+
+@task
+def unlimited(size):
+    parse(size)
+""",
     "scenes.py": """
         from django.contrib.auth.models import User
         from django.test import Client
@@ -123,9 +133,14 @@ def count_attempts(context):
         def enqueue_greet():
             return tasks.greet.using(tenant="acme").enqueue().status
 
-        def last_run():
-            run = Run.objects.latest("pk")
+        def end_of(run):
             return [run.status, [error["exception_class_path"] for error in run.errors]]
+
+        def last_run():
+            return end_of(Run.objects.latest("pk"))
+
+        def uploads():
+            return list(map(end_of, Run.objects.filter(tenant_id="uploading").order_by("pk")))
     """,
 }
 
@@ -170,6 +185,20 @@ def test_the_complete_logging_shows_the_workers_lines_and_the_tasks_once(project
 
 def test_the_local_backend_runs_a_task_at_once(project):
     assert project.evaluate("enqueue_greet", settings="at_once") == "SUCCESSFUL"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the recipe is for Linux")
+def test_a_memory_limit_fails_only_the_import_that_passes_it(project):
+    calls = "[(import_upload, 1000), (import_upload, MOST_BYTES), (unlimited, MOST_BYTES)]"
+    enqueue = f"[each.using(tenant='uploading').enqueue(size) for each, size in {calls}]"
+    project.manage("shell", "-c", f"from shop.uploads import *; {enqueue}")
+    project.manage("tenantfair_worker", "--batch", "--concurrency", "1", "--reserve", "0")
+
+    assert project.evaluate("uploads") == [
+        ["completed", []],
+        ["failed", ["builtins.MemoryError"]],
+        ["completed", []],
+    ]
 
 
 def interrupt_and_restart(project, call, exit_code):

@@ -2,12 +2,14 @@
 
 import json
 import logging
+import re
 import sys
 import threading
+from calendar import monthrange
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from unittest.mock import Mock, patch
 from uuid import uuid4
@@ -24,6 +26,7 @@ from tenantfair import policy, runs, task
 from tenantfair.claim import claim_due
 from tenantfair.exceptions import DoNotRetry, RunExists
 from tenantfair.models import Run
+from tenantfair.periodic.schedules import Cron
 from tenantfair.tenants import tenant
 from tenantfair.testing import drain, make_context
 from tenantfair.worker import Worker
@@ -330,7 +333,7 @@ def test_the_caps_for_memory_hold_for_one_tenant_and_for_all():
 
     with files_of("running/deploy.md", "How much memory"):
         policy.synchronize()
-        assert (started("acme"), started("globex", "initech")) == (2, 2)
+        assert (started("acme"), started("globex", "initech")) == (3, 1)
 
 
 def test_spread_reports_keep_their_offsets_and_a_second_attempt_adds_none():
@@ -473,11 +476,46 @@ def test_an_erasure_finishes_after_the_run_that_is_still_running(recipes, monkey
     erasing.close_account("acme")
     assert [type(each) for each in drain(raise_errors=True)] == [runs.Snoozed]
     deleted.assert_not_called()
-    runs.finish([runs.Completed(lease, None)])
+    assert runs.get(lease.run_id).state == "cancelled", "a long task is asked to stop"
     drain(now="11s", raise_errors=True)
+    deleted.assert_not_called()  # the task has not stopped yet
+    runs.finish([runs.Completed(lease, None)])
+    drain(now="1m", raise_errors=True)
 
     deleted.assert_called_once_with("acme")
     assert list(Run.objects.values_list("tenant_id", "status")) == [(None, "completed")]
+
+
+def test_only_the_tenants_recently_completed_runs_of_the_task_run_again():
+    earlier = runs.enqueue(add, args=[0], tenant_id="acme")
+    for number in (1, 2):
+        add.using(tenant="acme", metadata={"number": number}).enqueue(number, right=10)
+    runs.enqueue(add, args=[3], tenant_id="globex")
+    runs.enqueue(chatter, tenant_id="acme")
+    runs.cancel(runs.enqueue(add, args=[4], tenant_id="acme"))
+    drain(raise_errors=True)
+    Run.objects.filter(run_id=earlier).update(finished_at=LONG_AGO)
+
+    with files_of("on-call/runbook.md", "Run completed runs again"):
+        new = sys.modules["shop.reruns"].run_again(add, "acme", LONG_AGO + timedelta(days=1))
+    drain(raise_errors=True)
+
+    assert [(run.tenant_id, run.result, run.metadata) for run in map(runs.get, new)] == [
+        ("acme", 11, {"number": 1}),
+        ("acme", 12, {"number": 2}),
+    ]
+
+
+def test_the_31st_skips_five_months_and_the_last_day_none():
+    def days_of_a_year(cron):
+        schedule, tick = Cron(cron, ZoneInfo("UTC")), datetime(2027, 1, 1, tzinfo=UTC)
+        while (tick := schedule.after(tick)).year == 2027:
+            yield tick.day
+
+    fixed, last = re.findall(r"`(0 8 .*?)`", section(DOCS / "tasks/periodic.md", "The last day of a month"))
+
+    assert list(days_of_a_year(fixed)) == [31] * 7
+    assert list(days_of_a_year(last)) == [monthrange(2027, month)[1] for month in range(1, 13)]
 
 
 def test_a_job_of_rq_keeps_its_time_limit_and_its_retries(recipes):

@@ -19,6 +19,7 @@ def test_the_tutorial_works_as_it_is_written(tmp_path: Path) -> None:
             if block.is_run:
                 reader.follow(block)
 
+        assert "reserves no thread" not in reader.logged
         reader.wait_for("... started on 'default' with 3 reserved threads\n")
         assert reader.look_at(address).endswith(" 200\n")
         assert reader.interrupt() == 0

@@ -16,8 +16,7 @@ SECTIONS = [
 ]
 # What the pages leave to the reader.
 OWN_CODE = {
-    "settings": 'INSTALLED_APPS += ["shop"]\nALLOWED_HOSTS = ["testserver"]\nDEBUG = False\n'
-    'TASKS["default"]["QUEUES"] += ["exports"]\nTENANTFAIR["QUEUE_CAPS"]["exports"] = 1',
+    "settings": 'INSTALLED_APPS += ["shop"]\nALLOWED_HOSTS = ["testserver"]\nDEBUG = False',
     "tenancy": "from tests.long.application.own_code import account_of",
     "outbox": "from tests.long.application.own_code import post",
     "translations": "from tests.long.application.own_code import call_service",

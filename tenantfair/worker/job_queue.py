@@ -45,7 +45,7 @@ class JobQueue(Generic[T]):
         self._quiet: deque[T] = deque()
         self._by_tenant: Counter[Hashable] = Counter()
         # The CPU time that the jobs which wait are expected to need.
-        self.seconds = 0.0
+        self._seconds = 0.0
         self._forecasts: dict[str, pacing.Forecast] = {}
         # By thread.
         self._running: dict[int, pacing.Running] = {}
@@ -55,6 +55,9 @@ class JobQueue(Generic[T]):
         # Whether a thread has been woken and has not yet looked for a job.
         self._is_called = False
         self._watcher: int | None = None
+
+    def queued(self) -> pacing.Queued:
+        return pacing.Queued(len(self._jobs), self._seconds)
 
     def add(self, job: T, facts: Facts) -> bool:
         """Add a job, which is expected to be like the last ones of its task. Return whether it is quiet."""
@@ -70,7 +73,7 @@ class JobQueue(Generic[T]):
             else:
                 self._jobs.append((job, facts, forecast := self._forecasts.get(facts.task_path, _UNKNOWN)))
                 self._by_tenant[facts.tenant] += 1
-                self.seconds += forecast.cpu_seconds
+                self._seconds += forecast.cpu_seconds
             self._call()
         return is_quiet
 
@@ -108,7 +111,7 @@ class JobQueue(Generic[T]):
             self._quiet.clear()
             self._jobs.clear()
             self._by_tenant.clear()
-            self.seconds = 0.0
+            self._seconds = 0.0
         return jobs
 
     def end_thread(self) -> None:
@@ -124,7 +127,7 @@ class JobQueue(Generic[T]):
         self._by_tenant[facts.tenant] -= 1
         if not self._by_tenant[facts.tenant]:
             del self._by_tenant[facts.tenant]
-        self.seconds = self.seconds - forecast.cpu_seconds if self._jobs else 0.0
+        self._seconds = self._seconds - forecast.cpu_seconds if self._jobs else 0.0
         forecast = self._forecasts.get(facts.task_path, _UNKNOWN)
         if load := forecast.load:
             self._running[thread] = pacing.Running(self._clock() + forecast.patience, load)

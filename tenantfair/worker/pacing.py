@@ -17,6 +17,8 @@ from typing import Final, NamedTuple
 
 # No task starts later than this after its claim.
 LONGEST_WAIT_SECONDS: Final = 0.2
+# No outcome waits longer than this for a fuller batch.
+LONGEST_FILL_SECONDS: Final = LONGEST_WAIT_SECONDS / 2
 # As many as one claim can grant to different tenants.
 FULL_BATCH: Final = 32
 # How long another thread may keep a job from the GIL, however short the job is.
@@ -76,6 +78,13 @@ class Running(NamedTuple):
     load: float
 
 
+class Queued(NamedTuple):
+    """The jobs that wait for a thread, and the CPU time that they are expected to need."""
+
+    jobs: int = 0
+    seconds: float = 0.0
+
+
 def wait_for_thread(now: float, running: Collection[Running], *, ended_at: float, claimed_at: float) -> float:
     """Return the seconds for which the next job waits, unless another ends first. 0 gives it a thread now.
 
@@ -101,14 +110,16 @@ def is_quiet(*, own_jobs: int, jobs: int, tenants: int, waited: float, oldest_wa
 
 
 def wait_for_batch(
-    *, outcomes: int, is_urgent: bool, leases_ahead: int, queued_seconds: float, claim_seconds: float
+    *, outcomes: int, is_urgent: bool, leases_ahead: int, queued: Queued, claim_seconds: float
 ) -> float:
     """Return the seconds for which `outcomes` may wait for more. 0 means that they are stored now.
 
-    The work in hand is the leases that were claimed ahead, and the CPU time of the jobs that wait for a
-    thread. It has to last until the batch is stored and the next claim has returned.
+    The work in hand is the leases that were claimed ahead, and the jobs that wait for a thread. It should
+    last until the batch is stored and the next claim has returned. But a third of the jobs has to do for
+    that: on a busy machine claims are slow, and smaller batches would only make it busier.
     """
     if is_urgent or outcomes >= FULL_BATCH:
         return 0.0
-    spare = math.inf if leases_ahead else queued_seconds - _REFILL * claim_seconds
-    return min(max(spare, 0.0), LONGEST_WAIT_SECONDS / 2)
+    refill = _REFILL * claim_seconds if outcomes >= 2 * queued.jobs else 0.0
+    spare = math.inf if leases_ahead else queued.seconds - refill
+    return min(max(spare, 0.0), LONGEST_FILL_SECONDS)

@@ -21,6 +21,7 @@ from tenantfair.worker.config import Place, WorkerConfig
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.leases import HeldLease
+from tenantfair.worker.pacing import Queued
 from tenantfair.worker.services.completer import Completer
 from tenantfair.worker.services.dispatcher import Dispatcher
 from tenantfair.worker.services.executor import Executor
@@ -177,8 +178,8 @@ class DispatcherRig:
     def expect(self, leases: list[HeldLease]) -> None:
         """Do nothing: no run is isolated here."""
 
-    def queued_seconds(self) -> float:
-        return 0.0
+    def queued(self) -> Queued:
+        return Queued()
 
     def discard_sessions(self) -> None:
         """Do nothing: no task runs here."""

@@ -363,7 +363,7 @@ class TestWorker:
     )
     def test_outcomes_are_stored_together_while_work_is_in_hand(self, monkeypatch, in_hand, last, count):
         sizes, settle = [], runs.settle
-        monkeypatch.setattr(pacing, "LONGEST_WAIT_SECONDS", LONGEST_WAIT_SECONDS * 4)
+        monkeypatch.setattr(pacing, "LONGEST_FILL_SECONDS", LONGEST_WAIT_SECONDS * 2)
         monkeypatch.setattr(runs, "settle", lambda batch, using: sizes.append(len(batch)) or settle(batch))
         context = worker_context(threads=1)
         context.connections.probe()
@@ -371,7 +371,7 @@ class TestWorker:
         if in_hand == "leases":
             context.ahead.add(leases("a"))
         else:
-            storing.queued_seconds = lambda: LONGEST_WAIT_SECONDS * 2
+            storing.queued = lambda: pacing.Queued(1, LONGEST_WAIT_SECONDS * 2)
         ended = in_django_thread(storing.run)
         try:
             for left in reversed(range(count)):

@@ -124,10 +124,10 @@ class TestShortJobs:
         assert rig.queue.take_all() == list(range(2, THREADS))
 
     def test_the_work_in_hand_is_that_of_the_jobs_that_wait(self, rig):
-        assert rig.queue.seconds == pytest.approx((THREADS - 2) * ONE_QUERY[0], rel=0.01)
+        assert rig.queue.queued().seconds == pytest.approx((THREADS - 2) * ONE_QUERY[0], rel=0.01)
 
         rig.queue.take_all()
-        assert rig.queue.seconds == 0
+        assert rig.queue.queued().seconds == 0
 
     def test_those_that_wait_can_be_taken_back(self, rig):
         assert (rig.queue.take_all(), rig.queue.take_all()) == (list(range(2, THREADS)), [])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tenantfair.worker.pacing import Forecast, Running, is_quiet, wait_for_batch, wait_for_thread
+from tenantfair.worker.pacing import Forecast, Queued, Running, is_quiet, wait_for_batch, wait_for_thread
 
 NOW = 100.0
 MS = 0.001
@@ -95,15 +95,16 @@ def test_which_jobs_pass_a_flood(case):
     assert is_quiet(**facts) is expected
 
 
-IDLE = {"outcomes": 1, "is_urgent": False, "leases_ahead": 0, "queued_seconds": 0, "claim_seconds": 5 * MS}
+IDLE = {"outcomes": 10, "is_urgent": False, "leases_ahead": 0, "queued": Queued(), "claim_seconds": 5 * MS}
 BATCHES = {
     "no work is in hand": ({}, 0),
-    "the jobs would not outlast the next claim": ({"queued_seconds": 9 * MS}, 0),
-    "they would outlast it": ({"queued_seconds": 50 * MS}, 40),
-    "the database is distant": ({"queued_seconds": 50 * MS, "claim_seconds": 20 * MS}, 10),
-    "the jobs are long": ({"queued_seconds": 60}, 100),
+    "the jobs would not outlast the next claim": ({"queued": Queued(5, 9 * MS)}, 0),
+    "nor would they, but most are still to run": ({"queued": Queued(6, 9 * MS)}, 9),
+    "they would outlast it": ({"queued": Queued(5, 50 * MS)}, 40),
+    "the database is distant": ({"queued": Queued(5, 50 * MS), "claim_seconds": 20 * MS}, 10),
+    "the jobs are long": ({"queued": Queued(5, 60)}, 100),
     "leases were claimed ahead": ({"leases_ahead": 1}, 100),
-    "the batch is full": ({"leases_ahead": 1, "queued_seconds": 60, "outcomes": 32}, 0),
+    "the batch is full": ({"leases_ahead": 1, "queued": Queued(5, 60), "outcomes": 32}, 0),
     "a stop, a drain or a quiet tenant's outcome": ({"leases_ahead": 1, "is_urgent": True}, 0),
 }
 

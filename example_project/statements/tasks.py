@@ -21,6 +21,7 @@ def note_end(context: RunContext, import_id: int, start: int = 0) -> None:
     """Note that a booking has stopped, if nothing follows that would conclude it."""
     if context.ended.state in {"cancelled", "poisoned"}:
         run = runs.get(context.ended.run_id)
+        assert run.batch_id is not None, "every task of a booking runs in its batch"
         # After the cancel of one part the others go on, and `refuse_import` follows the last.
         if run.task_path == refuse_import.module_path or runs.get_batch(run.batch_id).state == "cancelled":
             stop(import_id, run.batch_id, context.ended.state)

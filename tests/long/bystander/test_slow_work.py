@@ -35,6 +35,8 @@ def start_slow_runs(scene, tenants, starts):
     runs.enqueue_many(
         runs.NewRun(task=work, args=[scene.never], tenant_id=each, queue_name="slow") for each in tenants
     )
+    if limits := scene.tenantfair.get("QUEUE_LIMITS"):
+        starts = min(starts, limits["slow"]["cap"])
     scene.until(lambda: len(scene.ledger.events("start")) >= starts, "slow runs hold their threads")
 
 
@@ -50,8 +52,8 @@ def test_mails_pass_a_report_for_every_tenant(scene):
 
 
 def test_a_mail_passes_its_tenants_own_import(scene):
-    start_slow_runs(scene, "abc" * 100, 5)
     scene.until_started(str(runs.enqueue(work, args=[scene.never], tenant_id="own", queue_name="slow")))
+    start_slow_runs(scene, "abc" * 100, 6)
     assert_mails_complete(scene, ["own"])
 
 

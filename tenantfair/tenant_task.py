@@ -18,6 +18,7 @@ from typing import (
     Concatenate,
     Final,
     Literal,
+    Never,
     ParamSpec,
     Protocol,
     Self,
@@ -77,12 +78,6 @@ _INSTEAD_OF: Final = {
     "schedule": "using(run_after=...).enqueue(...)",
     "send": "enqueue(...)",
 }
-
-
-class OtherKeywords(TypedDict, total=False):
-    """The further keywords of `using()` that a type checker accepts."""
-
-    tenant_id: TenantKey | Tenantless | None
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -154,21 +149,18 @@ class TenantTask(GenericTask[P, R]):
         unique_key: UniqueKey | None = None,
         serial_key: UniqueKey | None = None,
         metadata: Mapping[str, Any] | None = None,
-        **others: Unpack[OtherKeywords],
+        **others: Never,
     ) -> Self:
         """Return a copy for `tenant`, or with other defaults. None leaves a value as it is.
 
         From `timeout` to `serial_key`, they replace the task's options for the runs that the copy enqueues.
         The keys are values. `metadata` is merged over the task's, and raises `InvalidPayload` if it is bad.
 
-        `others` are for the `using()` of a project's own task class. Otherwise `tenant_id`, as in the
-        functions of `runs`, is another name for `tenant`.
+        `others` are for the `using()` of a project's own task class.
         """
         changes: dict[str, Any] = {**others}
         if "tenant_id" in changes and not self._is_extension:
-            if tenant is not None:
-                raise InvalidTask("using() takes tenant or tenant_id, not both")
-            tenant = changes.pop("tenant_id")
+            raise InvalidTask("using() has no tenant_id: pass tenant")
         given = {"priority": priority, "queue_name": queue_name, "run_after": run_after, "backend": backend}
         changes |= {name: value for name, value in given.items() if value is not None}
         if isinstance(changes.get("run_after"), str):
@@ -300,6 +292,19 @@ def task(function: Callable[..., Any] | None = None, /, **keywords: Any) -> Any:
     `tenant` is a function that takes the task's arguments, and returns the tenant of its run or None.
     With `takes_context=True`, its first argument is `context`, a `RunContext`. Raises `InvalidTask` for an
     option that cannot work, and `InvalidTaskBackend` in a project without the setting `TASKS`.
+
+    - `retry_limit`: how many attempts may fail before the run fails.
+    - `retry_on`: the exception classes that are retried. Any other exception fails the run at once.
+    - `retry_backoff`: the wait before the first retry, doubled for each later one up to an hour; or a
+      function that takes the number of failures so far and returns the wait.
+    - `timeout`: the time limit of one attempt.
+    - `unique_key`: a function that takes the task's arguments and returns the run's unique key, or None.
+    - `isolated`: whether each attempt runs alone in a process of its own.
+    - `expires`: how long after its due time a run may still have its first start. Then it is cancelled.
+    - `debounce`: how long a run with a unique key waits for more enqueues. A later one gives another call.
+    - `serial_key`: a function like `unique_key`. A tenant's runs with one key run one at a time, in order.
+    - `on_end`: a task that runs once after each end of a run, with the same tenant and arguments.
+    - `send_at_once`: whether a run is committed by itself, so that it outlasts the caller's rollback.
     """
     if function is None:
         return partial(task, **keywords)

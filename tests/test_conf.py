@@ -48,21 +48,17 @@ def test_a_project_without_tenants_gets_neither(mode):
     assert (found.default_max_active_runs, found.share, found.reserve_process) == (MAX_CAP, "starts", False)
 
 
-def test_none_is_a_choice_for_the_reserve_and_the_synchronous_connections():
-    found = reading(RESERVE=None, EVENT_LOOP_SYNC_CONNECTIONS=None, DEFAULT_MAX_ACTIVE_RUNS=None)
+def test_none_is_a_choice_for_the_synchronous_connections():
+    found = reading(EVENT_LOOP_SYNC_CONNECTIONS=None, DEFAULT_MAX_ACTIVE_RUNS=None)
 
-    assert (found.reserve, found.event_loop_sync_connections, found.default_max_active_runs) == (
-        None,
-        None,
-        100,
-    )
+    assert (found.event_loop_sync_connections, found.default_max_active_runs) == (None, 100)
 
 
 def test_no_tenants_means_the_legacy_engine_unless_another_is_named() -> None:
     assert reading(TENANT_MODE="none").engine == "legacy"
     assert reading(TENANT_MODE="none", ENGINE="tenant_fair").engine == "tenant_fair"
     with pytest.raises(ConfigurationError, match="knows no tenants"):
-        reading(ENGINE="legacy")
+        reading(ENGINE="fifo")
 
 
 @pytest.mark.parametrize(
@@ -290,8 +286,9 @@ def test_a_single_tenant_gets_the_fair_engine_and_no_cap_unless_one_is_named() -
     assert reading(TENANT_MODE="single", DEFAULT_MAX_ACTIVE_RUNS=3).default_max_active_runs == 3
 
 
-def test_the_fifo_engine_has_two_names() -> None:
-    assert reading(TENANT_MODE="single", ENGINE="fifo") == reading(TENANT_MODE="single", ENGINE="legacy")
+def test_the_stored_name_of_the_fifo_engine_is_refused_with_that_of_the_setting() -> None:
+    with pytest.raises(ConfigurationError, match="one of tenant_fair, fifo"):
+        reading(TENANT_MODE="single", ENGINE="legacy")
 
 
 @pytest.mark.parametrize("key", ["KEEP_CONNECTIONS", "DRAIN_TIMEOUT"])

@@ -44,7 +44,7 @@ def test_each_is_a_tenant_like_any_other(admin_client: Client) -> None:
         found = task_backends["default"].get_result(result.id)
         assert found.return_value == [[tenant], {}]
         assert policy.put_override(tenant, 3).scope_key == tenant
-        call_command("tenantfair_inspect", f"--scope={tenant}")
+        call_command("tenantfair_inspect", f"--tenant={tenant}")
         pages = [
             reverse("admin:tenantfair_run_change", args=[Run.objects.get(run_id=result.id).pk]),
             reverse("admin:tenantfair_partition_change", args=[quote(tenant)]),

@@ -29,10 +29,9 @@ def test_arguments_match_by_position_or_by_name(args, kwargs):
     assert not enqueued(notify, args=[1], kwargs={})
 
 
-def test_using_takes_the_name_that_the_other_functions_take():
-    assert notify.using(tenant_id="acme").tenant == "acme"
-    with pytest.raises(InvalidTask, match="not both"):
-        notify.using(tenant="a", tenant_id="b")
+def test_using_refuses_tenant_id_and_names_its_own_keyword():
+    with pytest.raises(InvalidTask, match="pass tenant"):
+        notify.using(tenant_id="acme")
 
 
 def test_limits_can_be_inspected_before_any_worker():

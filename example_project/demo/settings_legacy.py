@@ -5,4 +5,4 @@ This engine refuses tenant ids, so only a run's arguments say whose it is.
 
 from example_project.settings import *  # noqa: F403
 
-TENANTFAIR = {"TENANT_MODE": "none", "ENGINE": "legacy"}
+TENANTFAIR = {"TENANT_MODE": "none", "ENGINE": "fifo"}

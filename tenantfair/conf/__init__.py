@@ -30,7 +30,6 @@ from tenantfair.parsing.spelling import misspelt_keys, without_effect
 _WITHOUT_TENANTS: Final = {
     "default_max_active_runs": MAX_CAP,
     "share": "starts",
-    "reserve": None,
     "reserve_process": False,
 }
 

@@ -16,7 +16,6 @@ from tenantfair.conf.values import (
     MOST_PAYLOAD_BYTES,
     SETTING,
     ClaimCommits,
-    EngineName,
     LeaseRecovery,
     Pool,
     Settings,
@@ -56,8 +55,8 @@ def _seconds(low: float, high: float, key: str, value: object) -> float:
 
 
 def _reserve(key: str, value: object) -> object:
-    if value not in ("auto", "small", None) and not is_integer(value, 0, 999):
-        raise _refused(key, 'an integer in 0..999, "small", or "auto"', value, "convert a number with int()")
+    if value != "small" and not is_integer(value, 0, 999):
+        raise _refused(key, 'an integer in 0..999, or "small"', value, "convert a number with int()")
     return value
 
 
@@ -76,7 +75,7 @@ def _choice(literal: object, key: str, value: object) -> object:
 
 
 def _engine(key: str, value: object) -> str:
-    if value not in ("fifo", *get_args(EngineName)):
+    if value not in ("tenant_fair", "fifo"):
         raise _refused(key, "one of tenant_fair, fifo", value)
     return "tenant_fair" if value == "tenant_fair" else "legacy"
 

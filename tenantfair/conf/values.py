@@ -23,7 +23,7 @@ AUTOMATIC: Final = frozenset({"KEEP_CONNECTIONS", "DRAIN_TIMEOUT"})
 OF_POOL: Final = frozenset({"POOL", "CONCURRENCY"})
 
 TenantMode = Literal["required", "single", "none"]
-# The FIFO engine is stored and reported as "legacy". The setting takes "fifo" too.
+# The FIFO engine is "fifo" in the setting. It is stored and reported as "legacy".
 EngineName = Literal["tenant_fair", "legacy"]
 Share = Literal["starts", "slots"]
 Pool = Literal["threads", "processes"]
@@ -73,7 +73,7 @@ class Settings:
     tenant_model: str | None = None
     admin_schemas: tuple[str, ...] | None = None
     share: Share = "slots"
-    reserve: int | Literal["auto", "small"] | None = "small"
+    reserve: int | Literal["small"] = "small"
     reserve_process: bool = True
     default_rate: str | None = None
     default_burst: int | None = None

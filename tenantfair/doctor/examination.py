@@ -121,9 +121,7 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
 
 
 def _stalls(database: Database, limits: Limits) -> list[Observation]:
-    # By identity, as in `Thresholds`: a given limit is strict even if it equals the default.
-    is_given = limits.stalled_after is not Limits().stalled_after
-    thresholds = Thresholds(max_stall=timedelta(seconds=limits.stalled_after)) if is_given else Thresholds()
+    thresholds = Thresholds(max_stall=timedelta(seconds=limits.stalled_after))
     found = stalls.examples(database, thresholds, EXAMPLES)
     return [observation for kind, examples in found.items() for observation in _observed(kind, examples)]
 

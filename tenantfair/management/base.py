@@ -152,6 +152,11 @@ class DomainCommand(BaseCommand):
             connection.settings_dict["AUTOCOMMIT"] = True
         super().run_from_argv(argv)
 
+    def execute(self, *args: Any, **options: Any) -> str | None:
+        if options.get("scope") is not None:
+            raise CommandError("--scope was removed: pass --tenant", returncode=EXIT_USAGE)
+        return super().execute(*args, **options)
+
     def warn(self, message: str | None) -> None:
         """Write `message`, if there is one, to standard error, so that it does not mix with the result."""
         if message:

@@ -2,7 +2,6 @@
 
 `tenantfair_NAME.sql` defines the function of that name. `history/` has the steps of migrations, and any other
 file is a statement that Python runs. In a statement, `{{ name }}` stands for another file.
-The variant `NAME+` adds the parts in `{+ +}`, `NAME++` also those in `{++ ++}`, and so on.
 This module imports nothing of the package, because migrations depend on it.
 """
 
@@ -37,12 +36,9 @@ _HISTORY = {path.name.removesuffix(".sql") for path in (files(__name__) / "histo
 @cache
 def load(name: str) -> str:
     """Return the text of `name`.sql, from whichever folder has it."""
-    file = name.rstrip("+")
-    plus = name.removeprefix(file)
-    if file not in _TEXTS:
-        raise FileNotFoundError(f"tenantfair has no SQL file {file}.sql")
-    text = re.sub(r"\{\{ (\w+) \}\}", lambda part: statement(part[1] + plus), _TEXTS[file])
-    return re.sub(r"\{(\++)(.*?)\1\}", lambda part: part[2] if part[1] in plus else "", text)
+    if name not in _TEXTS:
+        raise FileNotFoundError(f"tenantfair has no SQL file {name}.sql")
+    return re.sub(r"\{\{ (\w+) \}\}", lambda part: statement(part[1]), _TEXTS[name])
 
 
 @cache
@@ -68,7 +64,7 @@ def is_packaged(text: str) -> bool:
 
 @cache
 def _statements() -> frozenset[str]:
-    return frozenset(statement(name + plus) for name in _TEXTS for plus in ("", "+", "++", "+++"))
+    return frozenset(map(statement, _TEXTS))
 
 
 def install(name: str) -> str:

@@ -27,7 +27,7 @@ logger = logging.getLogger("tenantfair.worker")
 
 # Enough for one full claim to run while a second is made and a third is stored.
 _MOST_AHEAD: Final = 80
-# With fewer threads, a default reserve would leave a third of the worker idle, or more.
+# With fewer processes, a default reserve would leave a third of the pool idle, or more.
 _FEWEST_FOR_RESERVE: Final = 4
 _MOST_AUTOMATIC_RESERVE: Final = 10
 _THREADS_PER_SMALL_RESERVE: Final = 7
@@ -160,7 +160,7 @@ class WorkerConfig(WorkerOptions):
         return 2 * self.concurrency + self.most_ahead
 
     @property
-    def wanted_reserve(self) -> int | str | None:
+    def wanted_reserve(self) -> int | str:
         setting = self.settings.reserve if self.settings.has_tenants else 0
         return setting if self.reserve is None else self.reserve
 
@@ -176,10 +176,9 @@ class WorkerConfig(WorkerOptions):
             meant = max(self.limited_from or threads, 0 if self.reserve else self.settings.concurrency)
             return wanted if wanted >= meant else min(wanted, max(threads // 2, wanted * threads // meant))
         # An idle thread costs nothing, but a process pool is sized by the machine's cores and memory.
-        if wanted is None or self.pool == "processes":
+        if self.pool == "processes":
             return 0 if threads < _FEWEST_FOR_RESERVE else max(threads // 10, 1)
-        kept = threads // 2 if wanted == "auto" else math.ceil(threads / _THREADS_PER_SMALL_RESERVE)
-        return min(kept, threads - 1, _MOST_AUTOMATIC_RESERVE)
+        return min(math.ceil(threads / _THREADS_PER_SMALL_RESERVE), threads - 1, _MOST_AUTOMATIC_RESERVE)
 
     def naming_database(self, alias: str | None = None) -> AbstractContextManager[None]:
         """Return a context in which this thread's log records name `alias`, by default `using`."""

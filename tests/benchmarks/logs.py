@@ -81,7 +81,7 @@ class _Side:
 
     def __init__(self, bench, jobs, *, is_fifo):
         self.jobs, self.is_fifo, self.arrivals = jobs, is_fifo, {}
-        self.client = bench.quick_start(**({"TENANT_MODE": "none", "ENGINE": "legacy"} if is_fifo else {}))
+        self.client = bench.quick_start(**({"TENANT_MODE": "none", "ENGINE": "fifo"} if is_fifo else {}))
         running = workers.running_worker(bench, self.client, THREADS, "--drain-timeout=0")
         self.worker, self.log = bench.cleanup.enter_context(running)
         if is_fifo:

@@ -30,7 +30,7 @@ WAITS_AT_THE_DOOR = f"SELECT true FROM pg_locks WHERE locktype = 'advisory' AND 
 @pytest.fixture(params=["tenant_fair", "legacy"], autouse=True)
 def engine(request: pytest.FixtureRequest, settings: Any) -> str:
     mode = "required" if request.param == "tenant_fair" else "none"
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "TENANT_MODE": mode, "ENGINE": request.param}
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "TENANT_MODE": mode}
     policy_in_force(admission_mode=request.param)
     return str(request.param)
 

@@ -31,7 +31,7 @@ NOISE = random.Random(0).randbytes(50_000).hex()
 @pytest.fixture(params=["tenant_fair", "legacy"], autouse=True)
 def _engine(request, settings):
     mode = "single" if request.param == "tenant_fair" else "none"
-    settings.TENANTFAIR = {**settings.TENANTFAIR, "TENANT_MODE": mode, "ENGINE": request.param}
+    settings.TENANTFAIR = {**settings.TENANTFAIR, "TENANT_MODE": mode}
     policy_in_force(admission_mode=request.param, max_active=1000)
 
 

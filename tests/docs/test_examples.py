@@ -230,7 +230,7 @@ def test_the_grants_are_enough_for_each_role() -> None:
         policy.configure("acme", weight=2, parent="holding")
         policy.pause_queue("imports")
         policy.pause_task(add)
-        call_command("tenantfair_inspect", "--scope", "acme")
+        call_command("tenantfair_inspect", "--tenant", "acme")
         call_command("tenantfair_health", "--min-workers=0")
         call_command("tenantfair_prune", "--older-than", "0s")
         runs.retry_many(tenant_id=runs.ALL_TENANTS, state="failed")

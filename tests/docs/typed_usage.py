@@ -49,7 +49,7 @@ async def right(any_task: TenantTask) -> None:
     assert_type(export.using(tenant=7).enqueue(rows=1).return_value, int)
     assert_type(stream.enqueue(1).return_value, int)
     assert_type(for_tenant(task_options(timeout=1)(book), "acme").enqueue(1).return_value, str)
-    once = book.using(tenant_id="acme", timeout="1m", retry_limit=0, expires=60, unique_key=7)
+    once = book.using(tenant="acme", timeout="1m", retry_limit=0, expires=60, unique_key=7)
     assert_type(once.enqueue(1).return_value, str)
     runs.cancel_many(tenant_id=current_tenant())
     runs.enqueue_batch([NewRun.of(export, 1), NewRun.of(any_task, 1, 2)])

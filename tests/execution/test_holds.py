@@ -256,7 +256,7 @@ def test_it_covers_no_other_tenant_of_the_group(refused):
 
 
 def test_the_fifo_engine_lets_the_run_wait_alone(settings):
-    settings.TENANTFAIR = {"TENANT_MODE": "none", "ENGINE": "legacy"}
+    settings.TENANTFAIR = {"TENANT_MODE": "none", "ENGINE": "fifo"}
     refuse(None)
     (refused,) = enqueue(None)
     # A run that was enqueued under other settings.

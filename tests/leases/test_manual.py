@@ -36,7 +36,7 @@ def test_the_setting_and_the_column_take_two_values(settings):
         start_worker(settings, LEASE_RECOVERY="never")
 
 
-@pytest.mark.parametrize("engine", ["tenant_fair", "legacy"])
+@pytest.mark.parametrize("engine", ["tenant_fair", "fifo"])
 def test_workers_rest_beside_expired_leases_until_recovery_is_automatic_again(settings, engine):
     start_worker(settings, TENANT_MODE="none", ENGINE=engine, LEASE_RECOVERY="manual")
     retried, last = run_in("claimed", tenant_id=None), run_in("claimed", tenant_id=None, claim_attempts=5)

@@ -45,7 +45,7 @@ def test_a_tenant_is_paused_and_resumed_in_one_queue():
     end = policy.inspect("acme").queue_pauses["default"].isoformat(timespec="seconds")
 
     assert (err, policy.get_default().paused_queues, policy.inspect("acme").paused) == ("", (), False)
-    for text in (out, run("list")[0], run("--scope acme", "tenantfair_inspect")[0]):
+    for text in (out, run("list")[0], run("--tenant acme", "tenantfair_inspect")[0]):
         assert f"default until {end}" in text
     assert 'still paused in "default"' in run("resume acme")[1]
 
@@ -57,7 +57,7 @@ def test_a_hold_is_marked_and_a_resume_names_the_pause_that_is_left():
     policy.pause("acme")
     Partition.objects.update(queue_pauses={"default": {"until": "2999-01-01T00:00:00+00:00", "held_for": 1}})
 
-    assert "default until 2999-01-01T00:00:00+00:00 (hold)" in run("--scope acme", "tenantfair_inspect")[0]
+    assert "default until 2999-01-01T00:00:00+00:00 (hold)" in run("--tenant acme", "tenantfair_inspect")[0]
     assert "the whole tenant is paused too" in run("resume acme --queue default")[1]
 
 
@@ -83,7 +83,7 @@ def test_caps_in_queues_are_set_one_at_a_time_shown_and_reset(settings):
     settings.TENANTFAIR = {"QUEUE_CAPS": {"imports": 1, "video": 2}}
     policy.synchronize()
     assert "exports=3 (inactive), imports=4\n" in run("list")[0]
-    assert "exports=3 (inactive), imports=4, video=2\n" in run("--scope acme", "tenantfair_inspect")[0]
+    assert "exports=3 (inactive), imports=4, video=2\n" in run("--tenant acme", "tenantfair_inspect")[0]
     assert stored("--queue-caps imports=5") == {"exports": 3, "imports": 5}
     assert stored("--reset queue-caps") == {}
 
@@ -111,7 +111,7 @@ def test_a_backlog_quota_is_set_shown_and_reset(settings):
         "default max backlog: 50",
     ]
     assert "MAX BACKLOG" not in run("configure acme --reset max-backlog")[0]
-    scopes = json.loads(run("--scope acme --format json", "tenantfair_inspect")[0])["scopes"]
+    scopes = json.loads(run("--tenant acme --format json", "tenantfair_inspect")[0])["scopes"]
     assert scopes[0]["max_backlog"] == 50
     for wrong in ("0", "many"):
         with pytest.raises(CommandError):

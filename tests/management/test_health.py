@@ -194,28 +194,24 @@ TROUBLE = {
 
 @pytest.mark.parametrize(
     ("kind", "argument"),
-    [
-        *((kind, f"--only={kind}") for kind in TROUBLE),
-        ("runs_failing", "--max-failure-percent=1"),
-        ("runs_failing", "--max-failure-percent=5"),
-        ("failures_rising", "--max-failure-rise=2"),
-    ],
+    [*((kind, f"--only={kind}") for kind in TROUBLE), ("runs_failing", "--strict=runs_failing")],
 )
-def test_one_tenant_fails_only_a_probe_that_names_the_kind_or_its_threshold(kind, argument):
+def test_one_tenant_fails_only_a_probe_that_names_the_kind(kind, argument):
     policy_in_force()
     report_worker()
     TROUBLE[kind]()
 
-    assert health()[0] == health("--max-wait=1h", "--ignore=backlog")[0] == 0
+    assert health()[0] == health("--max-failure-percent=5", "--ignore=backlog")[0] == 0
     assert health(argument)[::2] == (1, f"unhealthy: {kind}")
     assert [each.kind for each in problems(thresholds=Thresholds(strict=[kind]))] == [kind]
 
 
-def test_a_named_threshold_is_about_all_runs_and_holds_in_python_too():
+def test_a_strict_threshold_is_about_all_runs_and_holds_in_python_too():
     report_worker()
     add_runs(["acme"], 5, "failed", finished_at=ago(0))
     add_runs(["globex"], 95, "completed", finished_at=ago(0))
 
     for percent, count in ((4, 1), (6, 0)):
-        assert health(max_failure_percent=percent)[0] == count
-        assert len(problems(thresholds=Thresholds(max_failure_percent=percent))) == count
+        limits = {"max_failure_percent": percent, "strict": ["runs_failing"]}
+        assert health(**limits)[0] == count
+        assert len(problems(thresholds=Thresholds(**limits))) == count

@@ -122,8 +122,8 @@ def test_no_output_carries_a_claim_token(initialised: None) -> None:
 def test_one_scope_is_shown_known_or_not(initialised: None) -> None:
     make_run("acme")
 
-    assert [one["scope_key"] for one in scopes("--scope", "nobody")] == ["nobody"]
-    assert [(one["scope_key"], one["queued"]) for one in scopes("--scope", "acme")] == [("acme", 1)]
+    assert [one["scope_key"] for one in scopes("--tenant", "nobody")] == ["nobody"]
+    assert [(one["scope_key"], one["queued"]) for one in scopes("--tenant", "acme")] == [("acme", 1)]
 
 
 def test_the_tenantless_scope_is_asked_for_by_name(initialised: None) -> None:
@@ -163,14 +163,14 @@ def test_another_database_is_shown_when_asked_for(initialised: None) -> None:
 @pytest.mark.parametrize("scope", ["", " acme", "a\nb"])
 def test_a_scope_that_cannot_be_is_wrong_usage(initialised: None, scope: str) -> None:
     with pytest.raises(CommandError) as caught:
-        run("--scope", scope)
+        run("--tenant", scope)
 
     assert caught.value.returncode == 2
 
 
 def test_both_kinds_of_scope_are_wrong_usage(initialised: None) -> None:
     with pytest.raises(CommandError, match="not allowed with"):
-        run("--scope", "acme", "--tenantless")
+        run("--tenant", "acme", "--tenantless")
 
 
 def test_a_schema_of_another_shape_exits_78() -> None:

@@ -61,7 +61,7 @@ def test_a_command_about_the_domain_covers_each_database_and_passes_one_that_is_
 def test_a_command_about_a_tenant_or_run_uses_its_database(east):
     run_id = runs.enqueue(add, args=[1], tenant_id="emca")
     lines = ["caps set emca 7", "caps configure emca --weight 2", "caps pause emca", "caps resume emca"]
-    lines += ["caps reset emca", "inspect --scope emca", "explain --tenant emca", f"explain {run_id}"]
+    lines += ["caps reset emca", "inspect --tenant emca", "explain --tenant emca", f"explain {run_id}"]
     with down("default"):
         for line in lines:
             code, out, _ = command(f"{line} --format json")

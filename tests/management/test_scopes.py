@@ -31,17 +31,17 @@ def test_a_tenant_that_no_run_has_named_gets_a_warning_each_time(typed, shown):
 
     assert run("caps", "set", typed, "3")[1] == warning
     assert run("caps", "set", typed, "4")[1] == warning
-    assert run("inspect", "--scope", typed)[1] == warning
+    assert run("inspect", "--tenant", typed)[1] == warning
     assert policy.inspect(typed).cap == 4
 
 
 def test_a_known_tenant_gets_no_warning():
-    assert run("caps", "set", "acme", "3")[1] == run("inspect", "--scope", "acme")[1] == ""
+    assert run("caps", "set", "acme", "3")[1] == run("inspect", "--tenant", "acme")[1] == ""
 
 
 def test_words_of_the_output_taken_for_tenants_get_the_right_command():
     assert "`tenantfair_caps default`" in run("caps", "set", "default", "9")[1]
-    assert "--tenantless" in run("inspect", "--scope", "(tenantless)")[1]
+    assert "--tenantless" in run("inspect", "--tenant", "(tenantless)")[1]
 
 
 def test_reset_says_that_there_is_no_such_tenant():
@@ -89,7 +89,7 @@ def test_columns_stay_aligned_and_labels_distinct():
 def test_json_escapes_invisible_characters_and_keeps_the_value():
     tenant_id = "é\u202e\u2028\U000e0041x"
 
-    text, _ = run("inspect", "--scope", tenant_id, "--format", "json")
+    text, _ = run("inspect", "--tenant", tenant_id, "--format", "json")
 
     assert text.replace("\n", "").isprintable()
     assert json.loads(text)["scopes"][0]["scope_key"] == tenant_id
@@ -104,3 +104,11 @@ def test_the_doctor_prints_no_control_characters():
 
     assert r"shop.\x1b[2Jtask\u202e" in out.getvalue()
     assert out.getvalue().replace("\n", "").isprintable()
+
+
+@pytest.mark.parametrize("line", ["inspect --scope acme", "caps pause --scope acme"])
+def test_the_former_option_is_refused_with_the_name_of_todays(line):
+    with pytest.raises(CommandError, match="pass --tenant") as refusal:
+        run(*line.split())
+
+    assert refusal.value.returncode == 2

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.django_db
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
 CONFIGURED = 7
 FAIR = {"DEFAULT_MAX_ACTIVE_RUNS": CONFIGURED}
-LEGACY = {"TENANT_MODE": "none", "ENGINE": "legacy"}
+LEGACY = {"TENANT_MODE": "none", "ENGINE": "fifo"}
 
 
 @pytest.fixture(autouse=True)
@@ -192,7 +192,7 @@ def test_a_start_refuses_another_shape_before_it_touches_the_policy(damage: str,
 @pytest.mark.parametrize(
     "asked",
     [
-        {"TENANT_MODE": "required", "ENGINE": "legacy", "DEFAULT_MAX_ACTIVE_RUNS": 7},
+        {"TENANT_MODE": "required", "ENGINE": "fifo", "DEFAULT_MAX_ACTIVE_RUNS": 7},
         {"DEFAULT_MAX_ACTIVE_RUNS": 0},
         {"DEFAULT_MAX_ACTIVE_RUNS": 2_147_483_648},
         {"DEFAULT_MAX_ACTIVE_RUNS": True},

@@ -205,3 +205,13 @@ def test_a_plan_with_its_cap_is_one_call(django_capture_on_commit_callbacks):
     assert policy.configure("acme", cap=None).cap is None
     with unchanged(), pytest.raises(InvalidCap):
         policy.configure("acme", cap=0)
+
+
+def test_a_start_in_one_queue_leaves_the_bucket_of_another_as_it_is(entries):
+    entries(sync="1/h", mail="1/h")
+    syncs("acme")
+    assert started_in(seconds=1) == 1
+
+    queue("acme", 5, queue_name="mail")
+
+    assert [started_in(seconds=2), started_in(seconds=3), started_in(seconds=4)] == [1, 0, 0]

@@ -40,7 +40,6 @@ def test_holders_never_scan_the_table(number: int) -> None:
     checkpoint = {"run_id": row.run_id, "claim_token": row.claim_token, "checkpoint_seq": 0, "state": "1"}
     for name, params in (
         ("finish_runs", finish | {"bounded": True}),
-        ("finish_runs+", finish | {"bounded": True}),
         ("complete_runs", complete | {"bounded": True}),
         ("heartbeat_leases", heartbeat),
         ("checkpoint_run", checkpoint | {"progress": None}),

@@ -131,7 +131,7 @@ def test_the_threads_of_a_task_cannot_wait_while_its_attempt_lasts():
 
 
 def test_the_fifo_engine_shows_progress_too(settings):
-    settings.TENANTFAIR = {"TENANT_MODE": "none", "ENGINE": "legacy"}
+    settings.TENANTFAIR = {"TENANT_MODE": "none", "ENGINE": "fifo"}
     Policy.objects.update(admission_mode="legacy")
     run_id, gate = start(tenant_id=None)
     with running(worker()):

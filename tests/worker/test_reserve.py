@@ -32,13 +32,12 @@ def enqueue(tenant, count=1, task=tasks.echo, **options):
     [
         ({}, {}, 3),
         ({}, {"concurrency": 2}, 1),
-        ({"RESERVE": None}, {"concurrency": 3}, 0),
+        ({"POOL": "processes"}, {"concurrency": 3}, 0),
         ({}, {"concurrency": 4}, 1),
-        ({"RESERVE": None}, {"concurrency": 29}, 2),
+        ({"POOL": "processes"}, {"concurrency": 29}, 2),
         ({}, {"concurrency": 1000, "event_loop": True}, 10),
         ({}, {"reserve": 0}, 0),
         ({"RESERVE": 0}, {}, 0),
-        ({"RESERVE": None}, {}, 2),
         ({"RESERVE": 3}, {}, 3),
         ({"RESERVE": 3}, {"reserve": 0}, 0),
         ({"SHARE": "starts"}, {}, 0),
@@ -52,7 +51,7 @@ def test_the_reserve_is_the_option_or_the_setting(settings, changes, options, ke
     assert Worker(**options).config.reserve_under(get_settings().share) == kept
 
 
-@pytest.mark.parametrize("value", [-1, True, "1", 0.1, 1000])
+@pytest.mark.parametrize("value", [-1, True, "1", 0.1, 1000, "auto", None])
 def test_the_setting_is_a_number_of_threads(settings, value):
     settings.TENANTFAIR = {"RESERVE": value}
 
@@ -177,16 +176,9 @@ def test_with_a_number_more_threads_never_give_a_lone_tenant_fewer(settings, mon
 
 
 @pytest.mark.parametrize(
-    ("size", "pool", "kept"),
-    [
-        ("auto", "threads", [0, 1, 5, 5, 10, 10]),
-        ("small", "threads", [0, 1, 2, 2, 3, 10]),
-        ("auto", "processes", [0, 0, 1, 1, 2, 20]),
-        ("small", "processes", [0, 0, 1, 1, 2, 20]),
-    ],
+    ("pool", "kept"), [("threads", [0, 1, 2, 2, 3, 10]), ("processes", [0, 0, 1, 1, 2, 20])]
 )
-def test_with_an_automatic_reserve_more_threads_never_give_a_lone_tenant_fewer(settings, size, pool, kept):
-    settings.TENANTFAIR = {"RESERVE": size}
+def test_with_an_automatic_reserve_more_threads_never_give_a_lone_tenant_fewer(pool, kept):
     config = Worker(pool=pool).config
     reserves = {
         threads: replace(config, concurrency=threads).reserve_under("slots") for threads in range(1, 1001)

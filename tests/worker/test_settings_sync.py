@@ -160,7 +160,7 @@ def test_a_role_that_cannot_see_workers_writes_at_its_start_only(start, impatien
 
 
 def test_a_legacy_worker_is_refused_and_does_not_wait_for_its_turn(start):
-    legacy = {"TENANT_MODE": "none", "ENGINE": "legacy"}
+    legacy = {"TENANT_MODE": "none", "ENGINE": "fifo"}
     start(legacy)
     start(NEW, stays=True)
 

@@ -217,8 +217,8 @@ def _write_arguments(alias: str, options: dict[str, Any]) -> dict[str, Any]:
 
 def _tenant(names: list[str], options: dict[str, Any]) -> str | None:
     """Return the tenant id that the command line names, None for the tenantless scope."""
-    if options["scope"] is not None:
-        names = [*names, options["scope"]]
+    if options["tenant"] is not None:
+        names = [*names, options["tenant"]]
     if len(names) != (0 if options["tenantless"] else 1):
         raise CommandError("name one TENANT, or say --tenantless", returncode=EXIT_USAGE)
     return typed_tenant(names[0]) if names else None
@@ -226,7 +226,7 @@ def _tenant(names: list[str], options: dict[str, Any]) -> str | None:
 
 def _tenant_and_cap(options: dict[str, Any]) -> tuple[str | None, int]:
     values = options["values"]
-    if len(values) < (1 if options["tenantless"] or options["scope"] is not None else 2):
+    if len(values) < (1 if options["tenantless"] or options["tenant"] is not None else 2):
         raise CommandError(
             "the cap or the tenant is missing: write `set TENANT CAP` or `set --tenantless CAP`",
             returncode=EXIT_USAGE,
@@ -257,7 +257,7 @@ def _is_about_domain(options: dict[str, Any]) -> bool:
 
 def _names_no_scope(options: dict[str, Any]) -> bool:
     """Return whether a pause is for all tenants. Raise `CommandError` unless it names one thing."""
-    scopes = len(options["values"]) + (options["scope"] is not None) + options["tenantless"]
+    scopes = len(options["values"]) + (options["tenant"] is not None) + options["tenantless"]
     if max(scopes, len(options["queues"] or ())) + len(options["tasks"] or ()) + options["domain"] != 1:
         raise CommandError(
             "name one TENANT, --tenantless, one --queue NAME, one --task PATH, or --domain;"
@@ -492,7 +492,8 @@ def _add_pause_arguments(parser: ArgumentParser) -> None:
 def _add_write_arguments(parser: ArgumentParser, *, scoped: bool = False) -> None:
     if scoped:
         # Without an option of this name, argparse would take --tenant as short for --tenantless.
-        parser.add_argument("--scope", "--tenant", metavar="TENANT", help="another way to give TENANT")
+        parser.add_argument("--tenant", metavar="TENANT", help="another way to give TENANT")
+        parser.add_argument("--scope", help=SUPPRESS)  # `execute()` refuses it
         parser.add_argument("--tenantless", action="store_true", help="the runs without a tenant")
     parser.add_argument(
         "--expected-version", type=integer(), metavar="N", help="change only if this is the stored version"

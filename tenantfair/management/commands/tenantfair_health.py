@@ -20,7 +20,7 @@ from tenantfair.management.base import Answer, DomainCommand, add_common_argumen
 from tenantfair.management.output import as_table
 from tenantfair.management.values import duration
 from tenantfair.monitoring import Problem, Thresholds, Totals, Wait, findings
-from tenantfair.monitoring.findings.records import DURATIONS, KINDS, RECENT_MINUTES, THRESHOLD_OF
+from tenantfair.monitoring.findings.records import DURATIONS, KINDS, RECENT_MINUTES
 from tenantfair.parsing.quantities import DAY, HOUR
 
 _seconds: Final = duration(0, 365 * DAY)
@@ -41,10 +41,6 @@ _HELP: Final = {
 }
 
 
-class _Default(int):
-    """Tells a threshold's default from the same number on the command line."""
-
-
 class Command(DomainCommand):
     help = (
         "Say whether workers and tasks are healthy, for probes and alerts. Reads a bounded number of rows and"
@@ -62,13 +58,14 @@ class Command(DomainCommand):
             parser.add_argument(
                 f"--{name.replace('_', '-')}",
                 type=_or_off(_seconds if is_time else row_limit),
-                default=_Default(default) if name in THRESHOLD_OF.values() else default,
+                default=default,
                 metavar="DURATION" if is_time else "N",
                 help=f"{what}, or 'off' (default: {default_text})",
             )
         for flag, what in (
             ("--only", "look only for these kinds of problems and warnings, such as no_worker,stalled"),
             ("--ignore", "do not look for these kinds, such as retry_loop"),
+            ("--strict", "count these kinds as problems even if only one tenant causes them"),
         ):
             parser.add_argument(flag, type=_kinds, action="extend", metavar="KIND,...", help=what)
         parser.add_argument(
@@ -82,11 +79,10 @@ class Command(DomainCommand):
         add_common_arguments(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        only, ignored = (_given_kinds(options[name]) for name in ("only", "ignore"))
-        given = [kind for kind, name in THRESHOLD_OF.items() if not isinstance(options[name], _Default)]
+        only, ignored, strict = (_given_kinds(options[name]) for name in ("only", "ignore", "strict"))
         with exit_codes():
             limits = {name: _threshold(name, options[name]) for name in _HELP}
-            thresholds = Thresholds(strict=(*only, *given), **limits)
+            thresholds = Thresholds(strict=(*only, *strict), **limits)
         kinds = [kind for kind in only or KINDS if kind not in ignored]
         self.on_each(options, partial(_probe, thresholds, kinds, options))
 
@@ -118,8 +114,6 @@ def _probe(thresholds: Thresholds, kinds: list[str], options: dict[str, Any], al
 
 
 def _threshold(name: str, value: Any) -> Any:
-    if isinstance(value, _Default):
-        return int(value)
     return timedelta(seconds=value) if name in DURATIONS and isinstance(value, int | float) else value
 
 

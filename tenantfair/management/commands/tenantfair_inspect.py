@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from argparse import SUPPRESS
 from dataclasses import asdict
 from datetime import timedelta
 from functools import partial
@@ -42,17 +43,18 @@ class Command(DomainCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         add_common_arguments(parser)
         which = parser.add_mutually_exclusive_group()
-        which.add_argument("--scope", "--tenant", metavar="TENANT", help="only this tenant, known or not")
+        which.add_argument("--tenant", metavar="TENANT", help="only this tenant, known or not")
+        which.add_argument("--scope", help=SUPPRESS)  # `execute()` refuses it
         which.add_argument("--tenantless", action="store_true", help="only the runs without a tenant")
         add_limit_argument(parser, 100, "at most this many tenants")
         parser.add_argument("--exact", action="store_true", help="count every due run, however many")
 
     def handle(self, *args: Any, **options: Any) -> None:
-        if not options["tenantless"] and options["scope"] is None:
+        if not options["tenantless"] and options["tenant"] is None:
             self.on_each(options, partial(self._inspect, options, None))
             return
         with exit_codes():
-            scope_key = TENANTLESS_SCOPE if options["tenantless"] else typed_tenant(options["scope"])
+            scope_key = TENANTLESS_SCOPE if options["tenantless"] else typed_tenant(options["tenant"])
         self.on_tenant(options, scope_key, partial(self._inspect, options, scope_key))
 
     def _inspect(self, options: dict[str, Any], only: str | None, alias: str) -> Answer:

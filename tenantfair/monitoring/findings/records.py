@@ -71,13 +71,9 @@ WARNING_KINDS: Final[tuple[Kind, ...]] = _CONTAINABLE + get_args(WarningKind)
 
 # The thresholds that are durations. The others are integers.
 DURATIONS: Final = ("max_stall", "max_standstill", "max_wait", "max_run_time", "max_batch_age")
-_STALL_LIMITS: Final = ("max_stall", "max_run_time")
 
 # Failures are judged over this many minutes.
 RECENT_MINUTES: Final = 5
-
-# The thresholds of the kinds that one tenant cannot cause by default.
-THRESHOLD_OF: Final = {"runs_failing": "max_failure_percent", "failures_rising": "max_failure_rise"}
 
 
 def known_kinds(kinds: object, option: str) -> tuple[str, ...]:
@@ -132,26 +128,8 @@ class Thresholds:
                 raise InvalidOption(field.name, message)
 
     def is_strict(self, kind: Kind) -> bool:
-        """Return whether the caller has named `kind`, or has changed its threshold."""
-        if kind == "stalled" and any(map(self._is_given, _STALL_LIMITS)):
-            return True
-        name = THRESHOLD_OF.get(kind)
-        return kind in self.strict or (
-            name is not None and getattr(self, name) != getattr(Thresholds(), name)
-        )
-
-    @property
-    def fails_on_standstill(self) -> bool:
-        """Whether `max_standstill` gives a problem. Its default does not overrule a limit that was raised."""
-        return self._is_given("max_standstill") or not any(map(self._is_raised, _STALL_LIMITS))
-
-    def _is_raised(self, duration: str) -> bool:
-        value = getattr(self, duration)
-        return value is None or bool(value > getattr(Thresholds(), duration))
-
-    def _is_given(self, duration: str) -> bool:
-        # By identity, so that a value counts as given even if it equals the default.
-        return getattr(self, duration) is not getattr(Thresholds(), duration)
+        """Return whether `kind` is a problem even if only one tenant causes it."""
+        return kind in self.strict
 
 
 @dataclass(frozen=True, slots=True)

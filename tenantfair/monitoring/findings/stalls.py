@@ -37,7 +37,7 @@ def worst(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 def every(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     """Yield a finding for each wait that is stalled."""
-    if figures.among is not None or (thresholds.max_stall is None and not thresholds.fails_on_standstill):
+    if figures.among is not None or (thresholds.max_stall is None and thresholds.max_standstill is None):
         return
     most = _limit(thresholds.max_stall)
     movement = Movements(figures).of
@@ -92,7 +92,7 @@ def _unstarted(wait: Wait, most: timedelta, figures: Figures) -> Problem:
 
 
 def _strictly(wait: Wait, movement: Movement, figures: Figures, thresholds: Thresholds) -> Problem | None:
-    """Judge a wait for busy workers by their starts alone, for a caller that names the kind or a limit."""
+    """Judge a wait for busy workers by their starts alone, for a caller that makes the kind strict."""
     most = _limit(thresholds.max_stall)
     if wait.cause != "workers_full" or wait.wait <= most or movement.since_start < most:
         return None
@@ -117,7 +117,7 @@ def _behind_runs(wait: Wait, movement: Movement, thresholds: Thresholds) -> Prob
     of_still = "No run has started, ended or reported progress for {:.0f} s, while others wait ({})."
     of_unserved = "A tenant that could start a run has had no start for {:.0f} s ({})."
     for age, limit, text, is_warning in (
-        (still, standstill if thresholds.fails_on_standstill else NEVER, of_still + _STANDSTILL_FLAG, False),
+        (still, standstill, of_still + _STANDSTILL_FLAG, False),
         (unserved, max(most, _limit(thresholds.max_run_time)), of_unserved, False),
         (still, most if wait.cause == "workers_full" else standstill, of_still, True),
         (unserved, standstill, of_unserved, True),
@@ -153,4 +153,4 @@ def _refused_queues(figures: Figures, thresholds: Thresholds) -> Iterator[Proble
             message = f"The queue {queue!r} keeps being paused, and no run has completed for {seconds:.0f} s."
             found = Problem("stalled", seconds, most.total_seconds(), message, wait)
             task = majority(run.task_path for run in runs)
-            yield replace(found, task_path=task, is_contained=not thresholds.fails_on_standstill)
+            yield replace(found, task_path=task)

@@ -29,7 +29,7 @@ from tenantfair.runs.batches import marking, reading
 from tenantfair.runs.batches.members import Members, backend_database
 from tenantfair.runs.enqueuing import at_once, backlog, unique_keys
 from tenantfair.runs.enqueuing.moved_tenants import Arrival
-from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation, variant_for
+from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.runs.outcomes import UNSET
 from tenantfair.runs.reading.owners import Owner, current_owner
 from tenantfair.runs.states import IS_CLAIMED
@@ -137,7 +137,7 @@ def _insert_one(database: Database, columns: Columns) -> Enqueued:
 def _try_insert(database: Database, statement: str, columns: Columns, **params: object) -> Enqueued | None:
     """Insert a run without a key. Return None if the statement has left it out."""
     params |= backlog.default_param() | {"status": columns.status}
-    if (enqueued_at := database.value(variant_for([columns], statement), columns._asdict() | params)) is None:
+    if (enqueued_at := database.value(statement, columns._asdict() | params)) is None:
         return None
     wakeups.request(database.alias, due=[columns.run_after or columns.delay])
     return Enqueued(columns.run_id, enqueued_at, is_new=True)
@@ -286,36 +286,34 @@ def _duplicates_as_run_exists() -> Iterator[None]:
 
 def _copy(database: Database, rows: Sequence[Columns]) -> None:
     """Insert `rows` in their order, or raise `BacklogFull`. The database's clock is read once for all."""
-    connection, statement = database.connection, variant_for(rows, "copy_runs")
-    added = statement.count("+")
+    connection = database.connection
     found, now = database.one("read_backlogs", backlog.params(rows))
     backlogs = backlog.Backlogs(found).across_moves()
     backlogs.require_room(database, rows)
     backlogs.mark(database, rows)
     with connection.cursor() as cursor:
         for first in range(0, len(rows), _COPY_ROWS):
-            with connection.wrap_database_errors, cursor.copy(load(statement)) as stream:
+            with connection.wrap_database_errors, cursor.copy(load("copy_runs")) as stream:
                 for start in range(first, min(first + _COPY_ROWS, len(rows)), _CHUNK_ROWS):
-                    stream.write(_copy_lines(rows[start : start + _CHUNK_ROWS], now, added))
+                    stream.write(_copy_lines(rows[start : start + _CHUNK_ROWS], now))
 
 
-def _copy_lines(rows: Sequence[Columns], now: datetime, added: int) -> str:
-    """Return `rows` in COPY's text format, for the variant of copy_runs.sql with `added` optional parts.
+def _copy_lines(rows: Sequence[Columns], now: datetime) -> str:
+    """Return `rows` in COPY's text format, for copy_runs.sql.
 
     Only backslashes need escaping: `Preparation` refuses tabs and line ends in names, and JSON escapes them.
     No value is empty, so an empty field stands for NULL.
     """
     stamp = f"{now.isoformat()}Z"
     due_now = f"{stamp}\t{Run.Status.RUNNING}"
-    before_key, before_end, before_metadata = ("\t" * (added > part) for part in range(3))
     lines = [
         f"{row.batch_id or ''}\t{'' if row.batch_stage is None else row.batch_stage}\t"
         f"{_start(row, now) if row.run_after or row.delay or row.serial_key else due_now}\t{stamp}\t{stamp}"
         f"\t{row.run_id.hex}\t{row.tenant_id or ''}\t{row.task_path}\t{row.args}\t{row.kwargs}"
         f"\t{row.queue_name}\t{row.backend}\t{row.retry_limit}\t{row.priority}\t{row.tick or ''}"
         f"\t{f'{now + row.expires_in}Z' if row.expires_in else row.expires_at or ''}"
-        f"\t{row.trace_context or ''}{before_key}{row.serial_key or ''}{before_end}{row.on_end or ''}"
-        f"{before_end}{row.timeout or ''}{before_metadata}{row.metadata or ''}\n"
+        f"\t{row.trace_context or ''}\t{row.serial_key or ''}\t{row.on_end or ''}"
+        f"\t{row.timeout or ''}\t{row.metadata or ''}\n"
         for row in rows
     ]
     return "".join(lines).replace("\\", "\\\\")

@@ -48,9 +48,9 @@ inserted AS (
             FROM unnest(%(expires_at)s::timestamptz[], %(expires_in)s::interval[]) AS expiry (expires_at, expires_in)
         )),
         unnest(%(trace_context)s::text[]),
-        {+unnest(%(serial_key)s::text[]),+}
-        {++unnest(%(on_end)s::text[])::jsonb, unnest(%(timeout)s::float8[]),++}
-        {+++unnest(%(metadata)s::text[])::jsonb,+++}
+        unnest(%(serial_key)s::text[]),
+        unnest(%(on_end)s::text[])::jsonb, unnest(%(timeout)s::float8[]),
+        unnest(%(metadata)s::text[])::jsonb,
         unnest(%(unique_key)s::text[]),
         unnest(%(debounce_key)s::text[])
     FROM clock

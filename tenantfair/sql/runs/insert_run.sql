@@ -16,4 +16,4 @@ SELECT
     %(priority)s,
     %(tick)s,
     coalesce(%(expires_at)s, tenantfair_after(%(expires_in)s)),
-    %(trace_context)s{+, %(serial_key)s+}{++, %(on_end)s, %(timeout)s++}{+++, %(metadata)s+++}
+    %(trace_context)s, %(serial_key)s, %(on_end)s, %(timeout)s, %(metadata)s

@@ -1,5 +1,3 @@
 -- The columns that every insert of a run writes. A run with a serial key is `waiting`, and has no due time.
---
--- A column from after 0015 is named only for runs that need it. A project's data migration may enqueue on that schema.
 wake_at, status, enqueued_at, updated_at, run_id, tenant_id, task_path, args, kwargs, queue_name, backend, retry_limit,
-priority, tick, expires_at, trace_context{+, serial_key+}{++, on_end, timeout++}{+++, metadata+++}
+priority, tick, expires_at, trace_context, serial_key, on_end, timeout, metadata

@@ -33,7 +33,7 @@ COLUMNS = {
 VARIANTS = {
     "full": (20_000, {}),
     "unsplit": (1100, {"RESERVE_PROCESS": False}),
-    "auto": (1100, {"RESERVE": "auto"}),
+    "half": (1100, {"RESERVE": 10}),
 }
 
 
@@ -48,7 +48,7 @@ class Scene(Stage):
         self.is_pool = "POOL" in settings or "CELERY" in settings
         self.processes = 8 if self.is_pool else 2 if settings.get("RESERVE_PROCESS", True) else 1
         threads, self.reserve = (
-            (8, 1) if self.is_pool else (THREADS, 10 if settings.get("RESERVE") == "auto" else 3)
+            (8, 1) if self.is_pool else (THREADS, 10 if settings.get("RESERVE") == 10 else 3)
         )
         # The unreserved threads, but for the bystander's long run and one that a lender may keep.
         self.lent = threads - self.reserve - 2
@@ -163,7 +163,7 @@ def assert_bystander_is_served(scene, neighbour, column):
     ("size", "flags", "weights", "threads"),
     [
         ("small", "", [1] * 3, 17),
-        ("auto", "", [1] * 10, 10),
+        (10, "", [1] * 10, 10),
         ("small", "--concurrency 27 --reserve 10", [1] * 10, 17),
         ("small", "--concurrency 24 --reserve 7", [1, 2, 4], 17),
     ],

@@ -104,33 +104,33 @@ def test_a_stop_of_several_tenants_at_their_caps_is_a_stall(waiting, minutes, ex
     ("flags", "waiting", "minutes", "fails"),
     [
         ([], "e", 2, False),
-        (["--max-stall=60s"], "e", 2, True),
-        (["--max-run-time=2h"], "e", 2, True),
+        (["--max-stall=60s"], "e", 2, False),
+        (["--strict=stalled"], "e", 2, True),
         (["--only=stalled"], "e", 2, True),
-        (["--max-stall=10m"], "e", 6, False),
-        (["--max-stall=off"], "e", 40, False),
+        (["--max-stall=10m", "--max-standstill=10m"], "e", 6, False),
+        (["--max-stall=off", "--max-standstill=off"], "e", 40, False),
         ([], "ab", 6, True),
         (["--only=stalled"], "ab", 6, True),
         (["--max-stall=60s"], "ab", 6, True),
         (["--max-stall=30s"], "ab", 6, True),
         (["--max-run-time=10m"], "ab", 6, True),
-        (["--max-stall=10m"], "ab", 6, False),
+        (["--max-stall=10m"], "ab", 6, True),
         (["--max-stall=60s"], "ab", 40, True),
-        (["--max-run-time=2h"], "ab", 40, False),
+        (["--max-run-time=2h"], "ab", 40, True),
         (["--max-standstill=10m"], "ab", 6, False),
         (["--max-standstill=off"], "ab", 6, False),
         (["--max-stall=60s", "--max-standstill=5m"], "ab", 6, True),
         (["--max-stall=off", "--max-standstill=5m"], "ab", 6, True),
     ],
 )
-def test_only_a_raised_limit_makes_a_probe_more_lenient(flags, waiting, minutes, fails):
+def test_a_limit_changes_only_its_own_rule(flags, waiting, minutes, fails):
     stop(minutes, waiting=waiting)
 
     with pytest.raises(CommandError, match=r"^unhealthy: stalled$") if fails else nullcontext():
         call_command("tenantfair_health", "--timeout=1m", *flags, stdout=StringIO())
 
 
-@pytest.mark.parametrize(("minutes", "given", "expected"), [(2, False, 0), (2, True, 1), (6, False, 1)])
+@pytest.mark.parametrize(("minutes", "given", "expected"), [(2, False, 0), (2, True, 0), (6, False, 1)])
 @pytest.mark.django_db(transaction=True)
 def test_the_doctor_applies_the_rule_to_tenants_that_the_health_check_leaves_out(
     monkeypatch, minutes, given, expected
@@ -210,7 +210,7 @@ class TestAQueueThatPausesItself:
         self.refuse(first_start=1)
         add_runs("globex", queue_name="llm", wake_at=ago(600))
 
-        assert (colour(), colour(max_stall="1m"), colour(max_stall="1h")) == ("red", "red", "amber")
+        assert (colour(), colour(max_stall="1m"), colour(max_stall="1h")) == ("red", "red", "red")
 
     @pytest.mark.parametrize(
         ("completed", "expected"),

@@ -134,11 +134,11 @@ def test_no_page_or_command_reads_a_backlog(analyzed: bool) -> None:
     ]
     commands = [
         ("tenantfair_inspect",),
-        ("tenantfair_inspect", "--scope", "acme"),
+        ("tenantfair_inspect", "--tenant", "acme"),
         ("tenantfair_caps", "list"),
         ("tenantfair_caps", "set", "acme", "3"),
         ("tenantfair_caps", "set", "ACME", "3"),
-        ("tenantfair_inspect", "--scope", "ACME"),
+        ("tenantfair_inspect", "--tenant", "ACME"),
         ("tenantfair_prune", "--older-than", "36000d"),
     ]
 

@@ -151,7 +151,7 @@ def test_a_step_does_bounded_work_and_waits_for_no_lock(other):
 
 
 def test_it_works_inside_a_transaction_and_with_the_legacy_engine(other, settings):
-    settings.TENANTFAIR = {"ENGINE": "legacy", "TENANT_MODE": "none"}
+    settings.TENANTFAIR = {"ENGINE": "fifo", "TENANT_MODE": "none"}
     policy_in_force(admission_mode="legacy")
     run_in("queued")
     with transaction.atomic():

@@ -46,7 +46,7 @@ def fragile_batch(*broken, **options):
 
 
 def test_the_fifo_engine_runs_the_stages_too(settings):
-    settings.TENANTFAIR = {"ENGINE": "legacy", "TENANT_MODE": "none"}
+    settings.TENANTFAIR = {"ENGINE": "fifo", "TENANT_MODE": "none"}
     batch_of("a", "b", tenant_id=None)
 
     assert ran() == ["a", "b", "next"]

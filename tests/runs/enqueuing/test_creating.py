@@ -160,7 +160,7 @@ def test_the_three_inserts_store_the_same_row() -> None:
 
 @pytest.mark.parametrize("name", ["enqueue_run", "enqueue_placed_run", "copy_runs", "enqueue_keyed_runs"])
 def test_each_insert_names_every_prepared_column(name: str) -> None:
-    inserted = set(re.findall(r"\w+", statement(f"{name}+++").split("INSERT INTO")[-1].partition(")")[0]))
+    inserted = set(re.findall(r"\w+", statement(name).split("INSERT INTO")[-1].partition(")")[0]))
 
     only_copied = set() if name == "copy_runs" else {"batch_id", "batch_stage"}
     only_keyed = set() if name == "enqueue_keyed_runs" else {"unique_key", "debounce_key"}

@@ -175,7 +175,7 @@ def test_a_worker_that_ends_when_idle_tells_the_last_end(told):
 
 
 def test_the_fifo_engine_tells_ends_too(settings, told):
-    settings.TENANTFAIR = {"ENGINE": "legacy", "TENANT_MODE": "none"}
+    settings.TENANTFAIR = {"ENGINE": "fifo", "TENANT_MODE": "none"}
     Policy.objects.update(admission_mode="legacy")
     poison(enqueue("a", runs.TENANTLESS))
     drain()

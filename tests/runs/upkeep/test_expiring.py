@@ -174,7 +174,7 @@ def test_a_claim_that_comes_before_the_sweep_spends_no_token_and_is_certified(ra
 
 
 def test_the_fifo_engine_does_not_call_a_late_run(settings):
-    settings.TENANTFAIR = {"ENGINE": "legacy", "TENANT_MODE": "none"}
+    settings.TENANTFAIR = {"ENGINE": "fifo", "TENANT_MODE": "none"}
     policy_in_force(admission_mode="legacy")
     late, _ = enqueue("late", None, expires=PAST), enqueue("in time", None, expires=HOUR)
     work()

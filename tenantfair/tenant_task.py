@@ -293,7 +293,7 @@ def task(function: Callable[..., Any] | None = None, /, **keywords: Any) -> Any:
     With `takes_context=True`, its first argument is `context`, a `RunContext`. Raises `InvalidTask` for an
     option that cannot work, and `InvalidTaskBackend` in a project without the setting `TASKS`.
 
-    - `retry_limit`: how many attempts may fail before the run fails.
+    - `retry_limit`: how often a failed attempt is retried before the run fails.
     - `retry_on`: the exception classes that are retried. Any other exception fails the run at once.
     - `retry_backoff`: the wait before the first retry, doubled for each later one up to an hour; or a
       function that takes the number of failures so far and returns the wait.
@@ -301,7 +301,7 @@ def task(function: Callable[..., Any] | None = None, /, **keywords: Any) -> Any:
     - `unique_key`: a function that takes the task's arguments and returns the run's unique key, or None.
     - `isolated`: whether each attempt runs alone in a process of its own.
     - `expires`: how long after its due time a run may still have its first start. Then it is cancelled.
-    - `debounce`: how long a run with a unique key waits for more enqueues. A later one gives another call.
+    - `debounce`: how long a run with a unique key waits for more enqueues before it starts.
     - `serial_key`: a function like `unique_key`. A tenant's runs with one key run one at a time, in order.
     - `on_end`: a task that runs once after each end of a run, with the same tenant and arguments.
     - `send_at_once`: whether a run is committed by itself, so that it outlasts the caller's rollback.
@@ -353,6 +353,19 @@ def task_options(
     """Return a decorator that sets options on a task. It goes above `@task`.
 
     Durations are seconds, timedeltas or text such as "5m". `InvalidTask` names an option that cannot work.
+
+    - `retry_limit`: how often a failed attempt is retried before the run fails.
+    - `retry_on`: the exception classes that are retried. Any other exception fails the run at once.
+    - `retry_backoff`: the wait before the first retry, doubled for each later one up to an hour; or a
+      function that takes the number of failures so far and returns the wait.
+    - `timeout`: the time limit of one attempt.
+    - `unique_key`: a function that takes the task's arguments and returns the run's unique key, or None.
+    - `isolated`: whether each attempt runs alone in a process of its own.
+    - `expires`: how long after its due time a run may still have its first start. Then it is cancelled.
+    - `debounce`: how long a run with a unique key waits for more enqueues before it starts.
+    - `serial_key`: a function like `unique_key`. A tenant's runs with one key run one at a time, in order.
+    - `on_end`: a task that runs once after each end of a run, with the same tenant and arguments.
+    - `send_at_once`: whether a run is committed by itself, so that it outlasts the caller's rollback.
     """
     given = {
         "retry_limit": retry_limit,

@@ -139,8 +139,8 @@ def _old_snapshots(database: Database, seconds: float) -> list[str]:
     is_slow = bool(find(Figures(database.alias), kinds=["old_snapshot"]))
     return [
         holder.label
-        for place, holder in enumerate(snapshots.holders(database))
-        if holder.is_unused or (holder.seconds or 0) >= seconds or (is_slow and place == 0)
+        for index, holder in enumerate(snapshots.holders(database))
+        if holder.is_unused or (holder.seconds or 0) >= seconds or (is_slow and index == 0)
     ]
 
 
@@ -170,8 +170,8 @@ def _resident_tenants(alias: str) -> list[str]:
     # A backend with a database of its own puts any tenant's runs there.
     if len(mapped) == 1 or alias not in mapped or alias in databases.backends_aliases().values():
         return []
-    settled = Partition.objects.using(alias).filter(moved_to=None, moving_from=None)
-    in_use = settled.filter(Q(schedule__in_ring=True) | CONFIGURED).order_by("scope_key")
+    resident = Partition.objects.using(alias).filter(moved_to=None, moving_from=None)
+    in_use = resident.filter(Q(schedule__in_ring=True) | CONFIGURED).order_by("scope_key")
     return list(in_use.values_list("scope_key", flat=True)[: MOST_TENANTS + 1])
 
 

@@ -88,7 +88,7 @@ class Attempt:
         # The connection of the last checkpoint. It is kept because a coroutine's thread has another one.
         self._saved_on: BaseDatabaseWrapper | None = None
         # The leases from checkpoints in an atomic block, by number, until it commits or rolls back.
-        self._unsettled: dict[int, Lease] = {}
+        self._uncommitted: dict[int, Lease] = {}
         self._renewed_at = 0.0
         self._verdict: tuple[BaseException, bool] | None = None
 
@@ -113,7 +113,7 @@ class Attempt:
     @property
     def lease(self) -> Lease:
         """The lease as the last checkpoint left it; one whose transaction was rolled back does not count."""
-        if self._unsettled and self._saved_on is not None and not self._saved_on.in_atomic_block:
+        if self._uncommitted and self._saved_on is not None and not self._saved_on.in_atomic_block:
             self._read_checkpoint()
         return self._lease
 
@@ -164,7 +164,7 @@ class Attempt:
             self._unchanged.discard(sequence)
         self._saved_on = connections[self.using]
         if self._saved_on.in_atomic_block:
-            self._unsettled[sequence] = self._lease
+            self._uncommitted[sequence] = self._lease
             self._saved_on.on_commit(partial(self._keep, self._lease))
             # No heartbeat can renew the lease while the block locks its row, so renew it at the commit. An
             # error there is harmless, because the next heartbeat renews it too.
@@ -177,7 +177,7 @@ class Attempt:
         try:
             return save_state(self.monitor.meter.added_to(self.lease), text, using=self.using)
         except StaleClaim:
-            known = {self._committed.checkpoint_seq: self._committed, **self._unsettled}
+            known = {self._committed.checkpoint_seq: self._committed, **self._uncommitted}
             saved = known.get(saved_checkpoint(self._committed, using=self.using))
             if saved is None or saved is self._lease:
                 raise
@@ -186,7 +186,7 @@ class Attempt:
 
     def _keep(self, lease: Lease) -> None:
         self._committed = lease
-        self._unsettled.pop(lease.checkpoint_seq, None)
+        self._uncommitted.pop(lease.checkpoint_seq, None)
 
     def _read_checkpoint(self) -> None:
         """Read the checkpoint number from the database after a block whose commit hook did not run.
@@ -199,8 +199,8 @@ class Attempt:
             stored = saved_checkpoint(self._committed, using=self.using)
         except (Error, SynchronousOnlyOperation):  # offline, or in a coroutine: the next call retries
             return
-        self._lease = self._committed = self._unsettled.get(stored, self._committed)
-        self._unsettled.clear()
+        self._lease = self._committed = self._uncommitted.get(stored, self._committed)
+        self._uncommitted.clear()
 
     def _renew_old(self, saved_at: float) -> None:
         """Extend the lease after a block that lasted longer than a heartbeat since its checkpoint."""

@@ -50,10 +50,10 @@ def describe(frames: list[FrameType]) -> str:
     if not own:
         return UNKNOWN
     code = own[-1].f_code
-    place = f"{_short(code.co_filename)}:{own[-1].f_lineno} in {_short(code.co_name)}"
+    own_line = f"{_short(code.co_filename)}:{own[-1].f_lineno} in {_short(code.co_name)}"
     if not (inside := frames[frames.index(own[-1]) + 1 :]):
-        return place
-    return f"{place}, inside {' > '.join(dict.fromkeys(map(_function, (inside[0], inside[-1]))))}"
+        return own_line
+    return f"{own_line}, inside {' > '.join(dict.fromkeys(map(_function, (inside[0], inside[-1]))))}"
 
 
 def _awaited(coroutine: object) -> Iterator[FrameType]:

@@ -152,12 +152,12 @@ def add_hidden(found: Breakdown, by: Column, surveyed: Mapping[str, DueRuns], *,
 def depths(waits: Iterable[Wait], *, using: str) -> Counter[str]:
     """Return lower bounds of the due runs in the queues of `waits`, even behind another's flood."""
     # Each queue's first wait comes before the second one of any.
-    places: dict[tuple[str, str | None], int] = {}
+    ranks: dict[tuple[str, str | None], int] = {}
     seen: Counter[str | None] = Counter()
     for wait in waits:
         seen[wait.queue] += 1
-        places.setdefault((wait.scope_key, wait.queue), seen[wait.queue])
-    pairs = sorted(places, key=places.__getitem__)[:_LANES]
+        ranks.setdefault((wait.scope_key, wait.queue), seen[wait.queue])
+    pairs = sorted(ranks, key=ranks.__getitem__)[:_LANES]
     params = {"scope_keys": [key for key, _ in pairs], "queues": [queue for _, queue in pairs]}
     with index_scans_only(using):
         return Counter(dict(Database(using).rows("count_queues", params | {"count_limit": _LANE_ROWS})))

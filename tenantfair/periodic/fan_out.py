@@ -64,8 +64,8 @@ class Pass:
     def __init__(self, run: Columns, tenants: Collection[str], undecided: Collection[str] = ()) -> None:
         self._run = run
         # Within a piece, runs keep the project's order.
-        self._places = {tenant: place for place, tenant in enumerate([*tenants, *undecided])}
-        self._tenants = sorted(self._places)
+        self._indexes = {tenant: index for index, tenant in enumerate([*tenants, *undecided])}
+        self._tenants = sorted(self._indexes)
         self._undecided = undecided
         self._size = max(1, min(_PIECE_RUNS, _PIECE_BYTES // (len(run.args) + len(run.kwargs))))
         self._after: str | None = None
@@ -82,7 +82,7 @@ class Pass:
         piece = self._tenants[first : first + self._size]
         runs = [self._run._replace(run_id=new_run_id(), tenant_id=tenant or None) for tenant in piece]
         undecided = {run.run_id: Outcome("busy") for run in runs if run.tenant_id in self._undecided}
-        outcomes = insert_some(database, runs, undecided, lambda run: self._places[run.tenant_id or ""])
+        outcomes = insert_some(database, runs, undecided, lambda run: self._indexes[run.tenant_id or ""])
         for tenant, outcome in zip(piece, outcomes, strict=False):
             self._after = tenant
             if outcome.is_final:

@@ -303,8 +303,8 @@ class RowTicker(Ticker):
         ]
         with Deadline(lambda: home.connection.connection, _DELIVERY_SECONDS), without_waiting(home):
             stored = Run.objects.using(home.alias).filter(run_id__in=[run.run_id for run in runs])
-            settled = {run_id: Outcome("new", run_id) for run_id in stored.values_list("run_id", flat=True)}
-            return insert_some(home, runs, settled)
+            known = {run_id: Outcome("new", run_id) for run_id in stored.values_list("run_id", flat=True)}
+            return insert_some(home, runs, known)
 
     def _report(self, due: _Due) -> None:
         is_busy = due.outcome is not None and due.outcome.result == "busy"

@@ -82,15 +82,15 @@ def run_without_waiting(database: Database, sql: str, params: Mapping[str, Any])
 def insert_some(
     database: Database,
     runs: Sequence[Columns],
-    settled: Mapping[UUID, Outcome] | None = None,
+    known: Mapping[UUID, Outcome] | None = None,
     order: Callable[[Columns], int] = lambda run: 0,
 ) -> list[Outcome]:
     """Insert `runs` inside `without_waiting()`, and return the outcomes of the first ones, at least of one.
 
     That is all of them, unless it takes too long to find those that are refused. A run whose outcome is
-    `settled` already is not inserted. Runs that go into one statement are sorted by `order`.
+    `known` already is not inserted. Runs that go into one statement are sorted by `order`.
     """
-    outcomes = dict(settled or {})
+    outcomes = dict(known or {})
     if left := [run for run in runs if run.run_id not in outcomes]:
         database.execute("periodic_lock_runs")
         outcomes |= dict.fromkeys(_above_quota(database, left), Outcome("full"))

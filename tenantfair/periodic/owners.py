@@ -33,7 +33,7 @@ class _Stay(NamedTuple):
     left_after: datetime | None
 
     @property
-    def is_settled(self) -> bool:
+    def is_steady(self) -> bool:
         """Whether `has_left` held at the time of the tick too."""
         return not (self.is_recent or self.is_leaving or self.left_after)
 
@@ -76,9 +76,9 @@ def split(using: str, mapped: Mapping[str, str | None], tick: datetime) -> tuple
         if (stay := stays.get(tenant)) is None:
             if mapped[tenant] == using:
                 doubtful[tenant] = using
-        elif stay.is_settled and stay.has_left:
+        elif stay.is_steady and stay.has_left:
             del owners[tenant]
-        elif stay.is_settled and mapped[tenant] in (using, None):
+        elif stay.is_steady and mapped[tenant] in (using, None):
             owners[tenant] = using
         else:
             doubtful[tenant] = mapped[tenant] or using

@@ -74,10 +74,10 @@ def is_aside(task_path: str) -> Q:
 def set_aside(database: Database, lane: Lane | None = None) -> Iterator[None]:
     """Go through the due runs, or those of one lane, and yield after each batch."""
     params = {**dict.fromkeys(Lane._fields), **(lane._asdict() if lane else {}), "limit": BATCH}
-    places = [{"wake_at": "-infinity", "id": 0}]
-    while places:
+    cursors = [{"wake_at": "-infinity", "id": 0}]
+    while cursors:
         with database.short_transaction(), index_scans_only(database.alias):
-            places = database.dicts("set_aside_due", params | places[0])
+            cursors = database.dicts("set_aside_due", params | cursors[0])
         yield
 
 

@@ -35,8 +35,34 @@ COUNT_LIMIT: Final = 500
 class Inspection:
     """One scope's cap and committed work, as one statement saw them. It holds no claim token.
 
-    The manual describes the fields. `cap` is None until the domain is initialised, and `ring_position` until
-    the scope has a partition. For a parent, `held_by`, `held_until` and `parked` describe the whole group.
+    The tenant's limits:
+
+    - `cap` is the cap in force, and `source` says where it comes from. It is None until the domain is
+      initialised. Caps apply only if `mode` is `tenant_fair`.
+    - `rate`, `burst` and `max_backlog` are the other limits in force.
+    - `weight`, `parent`, `is_parent`, `paused` and `paused_until` are the tenant's own options.
+    - `queue_caps` and `queue_rates` are its limits in the queues of `QUEUE_CAPS` and `QUEUE_RATES`.
+      `inactive_queue_caps` and `inactive_queue_rates` are its overrides for other queues.
+    - `queue_pauses` has the end of each pause in a single queue, or None for a pause without an end.
+      `held_queues` names those that are a task's hold.
+    - `default_version` and `override_version` are the values for `expected_version`.
+
+    Its work:
+
+    - `queued`, `admitted_ready` and `admitted_claimed` count the runs that are due or claimed.
+      `queued_is_exact` is false if a `count_limit` has made `queued` a lower bound.
+    - `admitted_by_queue` counts the runs that count towards `queue_caps`.
+    - `stopping` counts the cancelled or interrupted tasks that keep a slot until they have stopped.
+    - `debt` is how many runs are above the cap.
+    - `unfinished` counts all runs that have not finished, including future, waiting and poisoned ones.
+    - `oldest_due_wait` is how long the first due run has waited.
+
+    Its turns. For a parent, the first three describe the whole group:
+
+    - `held_by` names the limit that keeps all its due runs from starting.
+    - `held_until` is when a rate next allows a start.
+    - `parked` says that claims skip the tenant, because none of its runs can start.
+    - `ring_position` is its position in the order of turns, and `admission_epoch` how many turns it has had.
     """
 
     scope_key: str
@@ -71,7 +97,6 @@ class Inspection:
     stopping: int = 0
     queue_rates: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
     inactive_queue_rates: dict[str, dict[str, Any]] = field(default_factory=dict, hash=False)
-    # The end of each pause in a single queue, or None if it has none, and the queues that a task holds.
     queue_pauses: dict[str, datetime | None] = field(default_factory=dict, hash=False)
     held_queues: tuple[str, ...] = ()
 

@@ -44,8 +44,8 @@ def default_worker_id() -> str:
     return host[: 63 - len(tail)] + tail
 
 
-class Place(NamedTuple):
-    """A worker's place under its supervisor: the board's descriptor, `--processes`, and its own job."""
+class Position(NamedTuple):
+    """A worker's position under its supervisor: the board's descriptor, `--processes`, and its own job."""
 
     board: int
     processes: int | None
@@ -84,7 +84,7 @@ class WorkerOptions:
     process_max_tasks: int | None = None
     # Whether a change of code restarts the worker.
     reloads: bool = False
-    place: Place | None = field(default=None, compare=False)
+    position: Position | None = field(default=None, compare=False)
 
     def resolved(self) -> WorkerConfig:
         """Check these options, and fill in the settings."""

@@ -65,7 +65,7 @@ class DatabaseState:
         # The migrations that were applied when the schema was last verified.
         self._migrations: set[str] | None = None
         # What `watch()` last read, if there is nothing to do while that stays the same.
-        self._settled: tuple[object, ...] | None = None
+        self._unchanged: tuple[object, ...] | None = None
         # Whether the boot has waited for the database, and until when it has spared other workers' leases.
         self.has_met_outage = False
         self._spared_until = -math.inf
@@ -123,16 +123,16 @@ class DatabaseState:
 
     def watch(self) -> None:
         """Notice migrations and other workers' settings. Raises what `prepare()` does if they do not fit."""
-        settled, self._settled = self._settled, None
+        unchanged, self._unchanged = self._unchanged, None
         # Without recorded migrations, their table may be missing.
         values = self.connections.database.one("watched_values") if self._migrations else None
-        if values is None or values != settled:
+        if values is None or values != unchanged:
             if schema.applied_migrations(self.config.using) != self._migrations:
                 self._verify_schema()
             self.limits.watch()
             self._read_policy()
         if values is not None and values[0] == settings_digest(self.config.settings):
-            self._settled = values
+            self._unchanged = values
         self._read_rates()
 
     def _read_policy(self) -> None:

@@ -17,7 +17,7 @@ from tenantfair.conf import get_settings
 from tenantfair.runs import Outcome
 from tenantfair.signals import claim_observed
 from tenantfair.worker import Worker
-from tenantfair.worker.config import Place, WorkerConfig
+from tenantfair.worker.config import Position, WorkerConfig
 from tenantfair.worker.context import Context
 from tenantfair.worker.databases import Databases
 from tenantfair.worker.leases import HeldLease
@@ -78,7 +78,7 @@ def worker_context(
     using: str = "default",
     threads: int = 1,
     heartbeat_seconds: float | None = None,
-    place: Place | None = None,
+    position: Position | None = None,
     **options: Any,
 ) -> Context:
     """Return the context of a worker on one database, without a watchdog. `options` go to its config."""
@@ -95,7 +95,7 @@ def worker_context(
         metrics_address=None,
         **defaults | options,
     )
-    databases = Databases(part_of(config, place) if place else config, _REQUESTS)
+    databases = Databases(part_of(config, position) if position else config, _REQUESTS)
     return Context(databases, databases.states[using], None)
 
 

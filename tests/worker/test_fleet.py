@@ -14,7 +14,7 @@ from tenantfair import claim, runs
 from tenantfair.db import Database
 from tenantfair.models import Run
 from tenantfair.worker import Worker
-from tenantfair.worker.config import Place
+from tenantfair.worker.config import Position
 from tenantfair.worker.fleet import Fleet, Peers, read_peers
 from tenantfair.worker.services import maintenance, reporter
 from tenantfair.worker.system.shared_files import open_shared_file
@@ -107,7 +107,9 @@ def test_a_single_command_keeps_its_timing():
 def test_a_commands_size_includes_its_reserve(settings, keys, processes, size):
     settings.TENANTFAIR = keys
     with open_shared_file() as board:
-        assert Worker(place=Place(board.fileno(), processes, is_reserve=False)).config.command_size == size
+        assert (
+            Worker(position=Position(board.fileno(), processes, is_reserve=False)).config.command_size == size
+        )
 
 
 def test_the_oldest_worker_of_any_queue_does_the_upkeep():

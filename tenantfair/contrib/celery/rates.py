@@ -42,7 +42,7 @@ def advice(app: Celery, tasks: Sequence[Task]) -> Iterator[str]:
             yield f"# Change the queue of {task.name} to {name}, in its decorator or annotation."
         elif task.name in existing:
             # A new dictionary, because several tasks may share the old one.
-            entry = f"{_place(app, 'task_annotations')}[{name}]"
+            entry = f"{_setting_name(app, 'task_annotations')}[{name}]"
             yield f"{entry} = {entry} | {_literal(queue)}"
         else:
             added[task.name] = queue
@@ -59,17 +59,17 @@ def advice(app: Celery, tasks: Sequence[Task]) -> Iterator[str]:
 
 def _declaring(app: Celery, names: Sequence[str]) -> Iterator[str]:
     """Yield the statements that add these queues to `task_queues`."""
-    place, declared = _place(app, "task_queues"), app.conf.task_queues
+    setting, declared = _setting_name(app, "task_queues"), app.conf.task_queues
     if names and declared and isinstance(declared, dict):
         yield _adding(app, "task_queues", _literal({name: {} for name in names}))
     elif names:
         # The default queue exists only while no other is declared.
-        others = f"*{place}" if declared else f"Queue({_literal(app.conf.task_default_queue)})"
+        others = f"*{setting}" if declared else f"Queue({_literal(app.conf.task_default_queue)})"
         added = ", ".join(f"Queue({name}, routing_key={name})" for name in map(_literal, names))
-        yield f"from kombu import Queue\n{place} = [{others}, {added}]"
+        yield f"from kombu import Queue\n{setting} = [{others}, {added}]"
 
 
-def _place(app: Celery, name: str) -> str:
+def _setting_name(app: Celery, name: str) -> str:
     """Return where to set this: in Django's settings if the app reads them, unless it is set on the app."""
     setting = f"CELERY_{name.upper()}"
     is_read = (app.namespace or "").rstrip("_") == "CELERY" and "INSTALLED_APPS" in app.conf
@@ -79,12 +79,12 @@ def _place(app: Celery, name: str) -> str:
 
 
 def _adding(app: Celery, name: str, entries: str) -> str:
-    place, value = _place(app, name), app.conf.get(name)
+    setting, value = _setting_name(app, name), app.conf.get(name)
     if not value:
-        return f"{place} = {entries}"
+        return f"{setting} = {entries}"
     if isinstance(value, dict):
-        return f"{place} |= {entries}"
-    return f"{place} = [{entries}, {'*' if isinstance(value, list | tuple) else ''}{place}]"
+        return f"{setting} |= {entries}"
+    return f"{setting} = [{entries}, {'*' if isinstance(value, list | tuple) else ''}{setting}]"
 
 
 def _other_options(app: Celery, task: Task) -> dict[str, Any]:

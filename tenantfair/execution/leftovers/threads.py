@@ -230,13 +230,13 @@ def sweep() -> None:
     if not sweeper.open:
         return
     left = sorted((each for each in list(sweeper.open) if each.is_left), key=lambda each: -each.used_at)
-    for place, watched in enumerate(left):
+    for index, watched in enumerate(left):
         if watched.lock.acquire(blocking=False):
             try:
                 session = watched.connection.connection
                 if session is None or watched.connection.closed_in_transaction:
                     sweeper.open.discard(watched)
                 elif watched.is_left and watched in sweeper.open:
-                    watched.sweep(is_crowded=place >= _MOST_IDLE)
+                    watched.sweep(is_crowded=index >= _MOST_IDLE)
             finally:
                 watched.lock.release()

@@ -147,7 +147,7 @@ class IdleSessions:
             self._has_room_until[origin.target] = time.monotonic() + _ROOM_SECONDS
         return is_full
 
-    def _free_places(self) -> None:
+    def _make_room(self) -> None:
         for idle in reversed(self._idle.copy()):
             # While tasks follow one another, their ends do the check.
             due_at = max(idle.since + IDLE_SECONDS, self._has_room_until.get(idle.origin.target, 0.0))
@@ -181,7 +181,7 @@ class IdleSessions:
             time.sleep(_CHECK_SECONDS)
             with self._lock:
                 self._close(_Idle.has_expired)
-                self._free_places()
+                self._make_room()
                 if not self._idle:
                     self._is_watched = False
                     return

@@ -13,7 +13,7 @@ from django.db import OperationalError
 
 from tenantfair.db import Database
 from tenantfair.exceptions import BatchClosed
-from tenantfair.runs.batches.reading import BatchView, read_settled
+from tenantfair.runs.batches.reading import BatchView, read_for_change
 
 # Each waits up to 250 ms for the count.
 _TRIES: Final = 4
@@ -45,7 +45,7 @@ def review(database: Database, batch_id: UUID) -> bool:
 
 def require_open_until_commit(database: Database, batch_id: UUID) -> BatchView:
     """Return an open batch, or raise `BatchClosed`. The commit fails with 40001 if its stage ends first."""
-    batch = read_settled(database, batch_id)
+    batch = read_for_change(database, batch_id)
     if batch.state != "open":
         raise BatchClosed(batch_id, batch.state)
     database.execute("review_batch", {"batch_id": batch_id, "adds_to": batch.stage})

@@ -103,11 +103,11 @@ def create(new: NewRun, *, using: str | None = None) -> Enqueued:
     database = preparation.database(new, columns, using)
     is_id_given = new.run_id is not None
     if preparation.is_sent_at_once():
-        return at_once.write(database, partial(_place, database, columns, is_id_given))
-    return _place(database, columns, is_id_given)
+        return at_once.write(database, partial(_insert_at_home, database, columns, is_id_given))
+    return _insert_at_home(database, columns, is_id_given)
 
 
-def _place(database: Database, columns: Columns, is_id_given: bool) -> Enqueued:
+def _insert_at_home(database: Database, columns: Columns, is_id_given: bool) -> Enqueued:
     if not placement.can_move(columns.tenant_id, database.alias):
         return _insert_one(database, columns)
     if columns.unique_key is None and (

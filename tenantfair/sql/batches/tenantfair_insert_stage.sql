@@ -39,13 +39,13 @@ BEGIN
                 given.task_path, given.args::jsonb, given.kwargs::jsonb, given.queue_name, given.backend,
                 given.retry_limit, given.priority, given.trace_context, given.on_end::jsonb, given.timeout,
                 given.metadata::jsonb
-            FROM jsonb_array_elements(p_runs) WITH ORDINALITY AS element (run, place)
+            FROM jsonb_array_elements(p_runs) WITH ORDINALITY AS element (run, ordinal)
             CROSS JOIN jsonb_to_record(element.run) AS given (
                 run_id uuid, run_after timestamptz, delay interval, expires_at timestamptz, expires_in interval,
                 task_path text, args text, kwargs text, queue_name text, backend text,
                 retry_limit smallint, priority smallint, trace_context text, on_end text, timeout float8, metadata text
             )
-            ORDER BY element.place;
+            ORDER BY element.ordinal;
             GET DIAGNOSTICS inserted = ROW_COUNT;
             IF c_deferred IS NOT NULL THEN
                 EXECUTE 'SET CONSTRAINTS ' || c_deferred || ' IMMEDIATE';

@@ -162,13 +162,13 @@ broken AS (
 numbered AS (
     SELECT
         broken.*,
-        row_number() OVER (PARTITION BY broken.kind ORDER BY broken.id) AS place
+        row_number() OVER (PARTITION BY broken.kind ORDER BY broken.id) AS ordinal
     FROM broken
 )
 SELECT
     kind,
     count(*) AS number,
-    array_agg('run ' || run_id || ' of ' || quote_literal(scope_key) ORDER BY place)
-        FILTER (WHERE place <= %(most)s::integer) AS examples
+    array_agg('run ' || run_id || ' of ' || quote_literal(scope_key) ORDER BY ordinal)
+        FILTER (WHERE ordinal <= %(most)s::integer) AS examples
 FROM numbered
 GROUP BY kind

@@ -52,8 +52,8 @@ BEGIN
             END IF;
         END IF;
         INSERT INTO tenantfair_roster (group_key, scope_key, is_queued, queue_name, line, queue_sets, is_for_rest, turn)
-        SELECT c_member.group_key, p_scope, NOT v_holds, jsonb_array_elements_text(p_queues), place.*
-        FROM tenantfair_places(c_member) AS place;
+        SELECT c_member.group_key, p_scope, NOT v_holds, jsonb_array_elements_text(p_queues), entry.*
+        FROM tenantfair_places(c_member) AS entry;
     ELSE
         INSERT INTO tenantfair_roster (group_key, scope_key, is_queued, due_at, ready_at)
         VALUES (c_member.group_key, p_scope, NOT v_holds, p_due_at, p_due_at);

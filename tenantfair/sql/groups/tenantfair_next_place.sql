@@ -6,16 +6,16 @@ CREATE OR REPLACE FUNCTION tenantfair_next_place(
     LANGUAGE sql
     STABLE
 AS $tenantfair_next_place$
-    SELECT place.*
+    SELECT entry.*
     FROM tenantfair_lines(p_parent) AS head
     CROSS JOIN LATERAL (
-        SELECT place.turn, place.scope_key FROM tenantfair_roster AS place
-        WHERE place.group_key = p_parent AND place.line = head.line AND place.is_queued = head.is_queued
-            AND place.queue_name = head.queue_name AND (place.turn, place.scope_key) > (p_turn, p_scope)
-        ORDER BY place.turn, place.scope_key LIMIT 1
-    ) AS place
+        SELECT entry.turn, entry.scope_key FROM tenantfair_roster AS entry
+        WHERE entry.group_key = p_parent AND entry.line = head.line AND entry.is_queued = head.is_queued
+            AND entry.queue_name = head.queue_name AND (entry.turn, entry.scope_key) > (p_turn, p_scope)
+        ORDER BY entry.turn, entry.scope_key LIMIT 1
+    ) AS entry
     WHERE tenantfair_line_serves(head, p_queues) AND (p_has_room OR NOT head.is_queued)
         AND coalesce(head.queue_name = '' OR head.queue_name = ANY (p_queues), NOT tenantfair_queue_limits() ? head.queue_name)
-    ORDER BY place.turn, place.scope_key
+    ORDER BY entry.turn, entry.scope_key
     LIMIT 1
 $tenantfair_next_place$;

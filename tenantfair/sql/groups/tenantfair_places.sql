@@ -10,10 +10,10 @@ AS $tenantfair_places$
         UNION ALL
         SELECT key, value::bigint FROM jsonb_each(p_member.queue_turns)
     )
-    SELECT pg_catalog.hash_array_extended(place.queue_sets, place.is_for_rest::integer::bigint), place.*
+    SELECT pg_catalog.hash_array_extended(entry.queue_sets, entry.is_for_rest::integer::bigint), entry.*
     FROM (
         SELECT ARRAY[queue_set], false, turn FROM own
         UNION ALL
         SELECT ARRAY (SELECT queue_set FROM own), true, p_member.joined_turn
-    ) AS place (queue_sets, is_for_rest, turn)
+    ) AS entry (queue_sets, is_for_rest, turn)
 $tenantfair_places$;

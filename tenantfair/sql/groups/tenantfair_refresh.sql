@@ -43,13 +43,13 @@ BEGIN
     INSERT INTO tenantfair_roster (
         group_key, scope_key, is_queued, queue_name, due_at, ready_at, reason, claimed_at, line, queue_sets, is_for_rest, turn
     )
-    SELECT member.group_key, member.scope_key, work.*, place.*
+    SELECT member.group_key, member.scope_key, work.*, entry.*
     FROM member
     CROSS JOIN LATERAL (
         SELECT is_queued, coalesce(queue_name, ''), min(due_at), min(ready_at) AS ready_at, reason, claimed_at
         FROM tenantfair_tenant_work(member.tenant, p_policy, p_request.now, p_request.expired_before)
         GROUP BY is_queued, queue_name, reason, claimed_at, ready_at <= p_request.now
     ) AS work
-    LEFT JOIN LATERAL (SELECT * FROM tenantfair_places(member.tenant) WHERE work.ready_at <= p_request.now) AS place ON true;
+    LEFT JOIN LATERAL (SELECT * FROM tenantfair_places(member.tenant) WHERE work.ready_at <= p_request.now) AS entry ON true;
 END
 $tenantfair_refresh$;

@@ -50,7 +50,7 @@ SELECT latest.pk, latest.task_path, latest.scope_key, statement_timestamp() - la
 FROM broken
 CROSS JOIN LATERAL (
     SELECT * FROM (
-        SELECT *, row_number() OVER (PARTITION BY scope_key ORDER BY at DESC) AS place
+        SELECT *, row_number() OVER (PARTITION BY scope_key ORDER BY at DESC) AS ordinal
         FROM (
             SELECT id AS pk, task_path, scope_key, coalesce(finished_at, poisoned_at) AS at FROM tenantfair_run
             WHERE (status = 'failed' OR poisoned_at IS NOT NULL) AND left(task_path, 255) BETWEEN broken.prefix AND broken.prefix
@@ -58,7 +58,7 @@ CROSS JOIN LATERAL (
             ORDER BY left(task_path, 255) DESC, coalesce(finished_at, poisoned_at) DESC LIMIT %(passed_over)s
         ) AS failures
     ) AS placed
-    WHERE place <= %(examined)s
+    WHERE ordinal <= %(examined)s
     ORDER BY at DESC LIMIT 2 * %(examined)s
 ) AS latest
 ORDER BY latest.at DESC

@@ -39,7 +39,7 @@ named AS (
 ),
 -- A parent's nudge stands for all members of its group.
 members AS (
-    SELECT place.scope_key
+    SELECT ranked.scope_key
     FROM (
         SELECT DISTINCT (SELECT group_key FROM tenantfair_partition WHERE scope_key = named.scope_key) FROM named
     ) AS parent (scope_key)
@@ -49,7 +49,7 @@ members AS (
             SELECT scope_key FROM tenantfair_roster WHERE group_key = parent.scope_key AND line IS NOT NULL
             ORDER BY line, is_queued, queue_name, turn LIMIT %(tenants)s / 3
         ) AS first
-    ) AS place
-    ORDER BY place.number LIMIT %(tenants)s
+    ) AS ranked
+    ORDER BY ranked.number LIMIT %(tenants)s
 )
 SELECT scope_key FROM named UNION SELECT scope_key FROM members

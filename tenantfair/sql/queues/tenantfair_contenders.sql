@@ -51,7 +51,7 @@ BEGIN
     CROSS JOIN LATERAL (SELECT DISTINCT * FROM tenantfair_waits_in(own.ring_position, p_sets, p_request.queues, p_policy.queue_limits, NULL)) AS waits
     CROSS JOIN LATERAL (
         SELECT part.weight, part.lent_at FROM tenantfair_partition AS part
-        WHERE part.scope_key = (SELECT place.scope_key FROM tenantfair_schedule AS place WHERE place.ring_position = own.ring_position)
+        WHERE part.scope_key = (SELECT scheduled.scope_key FROM tenantfair_schedule AS scheduled WHERE scheduled.ring_position = own.ring_position)
         LIMIT 1
     ) AS part;
 END

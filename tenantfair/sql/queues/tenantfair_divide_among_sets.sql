@@ -20,23 +20,23 @@ DECLARE
 BEGIN
     RETURN QUERY
     SELECT
-        p_sets[chosen.place], sum(c_plan.shares[taker.ordinality])::integer, array_agg(c_plan.visits[taker.ordinality]),
+        p_sets[chosen.ordinal], sum(c_plan.shares[taker.ordinality])::integer, array_agg(c_plan.visits[taker.ordinality]),
         ARRAY (
             SELECT ring_position FROM unnest(p_call.borrowers)
             WHERE partition IS NOT NULL AND ring_position <> ALL (array_agg(taker.ring_position))
         )
     FROM unnest(c_plan.visits) WITH ORDINALITY AS taker
     CROSS JOIN LATERAL (
-        SELECT array_position(c_names, waits.name) AS place
+        SELECT array_position(c_names, waits.name) AS ordinal
         FROM (SELECT DISTINCT * FROM tenantfair_waits_in(taker.ring_position, c_names, c_request.queues, c_limits, p_spent)) AS waits
         ORDER BY CASE WHEN count(*) OVER () > 1 THEN (
             SELECT count(*) FROM (SELECT taker.scope_key UNION SELECT * FROM tenantfair_holders(taker.scope_key)) AS member
             CROSS JOIN LATERAL (SELECT * FROM tenantfair_live_claims(member.scope_key, c_request) OFFSET 0) AS live
             WHERE waits.name = CASE WHEN c_limits ? live.queue_name THEN live.queue_name ELSE '' END
-        ) END, place
+        ) END, ordinal
         LIMIT 1
     ) AS chosen
-    GROUP BY chosen.place
-    ORDER BY chosen.place;
+    GROUP BY chosen.ordinal
+    ORDER BY chosen.ordinal;
 END
 $tenantfair_divide_among_sets$;

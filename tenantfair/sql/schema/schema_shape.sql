@@ -94,11 +94,11 @@ SELECT
                         ELSE namespace.nspname || '.' || type.typname
                     END,
                     ', '
-                    ORDER BY argument.place
+                    ORDER BY argument.ordinal
                 ),
                 ''
             )
-        FROM unnest(installed.proargtypes::oid[]) WITH ORDINALITY AS argument (type, place)
+        FROM unnest(installed.proargtypes::oid[]) WITH ORDINALITY AS argument (type, ordinal)
         -- LIMIT keeps this a look-up by index. A plain join reads all of pg_type for each function.
         CROSS JOIN LATERAL (SELECT oid, typname, typnamespace FROM pg_type WHERE oid = argument.type LIMIT 1) AS type
         JOIN pg_namespace AS namespace

@@ -32,19 +32,19 @@ BEGIN
         true
     INTO v_plan.visits, v_plan.shares, v_plan.is_loan
     FROM (
-        SELECT start.borrower, count(*)::integer AS share, min(start.place) AS first
+        SELECT start.borrower, count(*)::integer AS share, min(start.ordinal) AS first
         FROM (
             SELECT
                 borrower.ordinality AS borrower,
                 row_number() OVER (
                     ORDER BY (borrower.running + earlier)::float8 / borrower.weight,
                         borrower.lent_at NULLS FIRST, borrower.ring_position
-                ) AS place
+                ) AS ordinal
             FROM unnest(v_borrowers) WITH ORDINALITY AS borrower
             CROSS JOIN generate_series(0, p_demand - 1) AS earlier
             WHERE borrower.ring_position <> ALL (p_excluded)
         ) AS start
-        WHERE start.place <= p_demand
+        WHERE start.ordinal <= p_demand
         GROUP BY start.borrower
         ORDER BY first
         LIMIT p_limit

@@ -16,8 +16,8 @@ DECLARE
     v_visit    tenantfair_visit;
     c_positions NO SCROLL CURSOR FOR
         SELECT
-            ring.ring_position, place.scope_key, part.partition,
-            part.scope_key IS NULL AND place.scope_key IS NOT NULL,
+            ring.ring_position, scheduled.scope_key, part.partition,
+            part.scope_key IS NULL AND scheduled.scope_key IS NOT NULL,
             coalesce(part.weight, 1), coalesce(part.running, 0), part.lent_at,
             -- Nudges pile up on a tenant that always has work, so a visit that finds too many parks it.
             part.scope_key IS NOT NULL AND NOT tenantfair_is_borrower(part.running, part.weight) AND EXISTS (
@@ -29,7 +29,7 @@ DECLARE
         FROM tenantfair_ring(p_after, p_until, v_queues) AS ring
         LEFT JOIN LATERAL (
             SELECT scope_key FROM tenantfair_schedule WHERE ring_position = ring.ring_position LIMIT 1
-        ) AS place ON true
+        ) AS scheduled ON true
         LEFT JOIN LATERAL (
             SELECT
                 scope_key, weight, lent_at,
@@ -39,12 +39,12 @@ DECLARE
                     WHEN NOT c_by_slots THEN NULL
                     WHEN group_key IS NOT NULL THEN tenantfair_running(scope_key, c_walk)
                     ELSE cardinality(ARRAY (
-                        SELECT true FROM tenantfair_live_claims(place.scope_key, c_walk)
+                        SELECT true FROM tenantfair_live_claims(scheduled.scope_key, c_walk)
                         LIMIT CASE WHEN NOT c_is_exact THEN weight END
                     ))
                 END AS running
             -- Read backwards: behind an old snapshot, dead versions pile up before the newest.
-            FROM tenantfair_partition WHERE scope_key BETWEEN place.scope_key AND place.scope_key
+            FROM tenantfair_partition WHERE scope_key BETWEEN scheduled.scope_key AND scheduled.scope_key
             ORDER BY scope_key DESC LIMIT 1
             FOR NO KEY UPDATE SKIP LOCKED
         ) AS part ON true

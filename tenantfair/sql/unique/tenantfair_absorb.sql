@@ -40,10 +40,10 @@ BEGIN
     )
     FROM (
         SELECT DISTINCT ON (tenant_id, unique_key, task_path) *
-        FROM jsonb_array_elements(p_runs) WITH ORDINALITY AS element (run, place)
+        FROM jsonb_array_elements(p_runs) WITH ORDINALITY AS element (run, ordinal)
         CROSS JOIN jsonb_to_record(element.run)
             AS field (tenant_id text, unique_key text, debounce_key text, task_path text, expires_at timestamptz)
-        ORDER BY tenant_id, unique_key, task_path, expires_at DESC NULLS FIRST, place
+        ORDER BY tenant_id, unique_key, task_path, expires_at DESC NULLS FIRST, ordinal
     ) AS given
     WHERE given.debounce_key IS NOT NULL OR (
         SELECT tenantfair_starts_afresh(holder.wake_at, holder.state) OR (holder.started_at >= holder.expires_at) IS TRUE
@@ -53,7 +53,7 @@ BEGIN
             AND holder.task_path = given.task_path
             AND holder.finished_at IS NULL
     ) IS NOT FALSE
-    ORDER BY given.place
+    ORDER BY given.ordinal
     ON CONFLICT (scope_key, unique_key, task_path, xid) DO UPDATE
     SET run = excluded.run, keyless_run = excluded.keyless_run
     WHERE excluded.keyless_run IS DISTINCT FROM earlier.keyless_run

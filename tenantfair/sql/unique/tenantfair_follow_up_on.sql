@@ -28,8 +28,8 @@ BEGIN
     passed := cardinality(p_ids);
     created := 0;
     FOR v_next IN
-        SELECT given.place, absorbed.id, absorbed.scope_key, absorbed.serial_key, found.*
-        FROM unnest(p_ids) WITH ORDINALITY AS given (id, place)
+        SELECT given.ordinal, absorbed.id, absorbed.scope_key, absorbed.serial_key, found.*
+        FROM unnest(p_ids) WITH ORDINALITY AS given (id, ordinal)
         CROSS JOIN LATERAL (SELECT * FROM tenantfair_absorbed WHERE id = given.id LIMIT 1) AS absorbed
         LEFT JOIN LATERAL (
             SELECT
@@ -43,10 +43,10 @@ BEGIN
                 AND holder.finished_at IS NULL
             LIMIT 1
         ) AS found ON true
-        ORDER BY given.place
+        ORDER BY given.ordinal
     LOOP
         IF v_next.will_be_seen IS NULL AND (v_next.scope_key <> v_scope OR v_bytes > 1000000) THEN
-            passed := v_next.place - 1;
+            passed := v_next.ordinal - 1;
             RETURN;
         END IF;
         CONTINUE WHEN v_next.will_be_seen IS FALSE AND NOT tenantfair_is_covered(v_next.id);

@@ -19,8 +19,9 @@ from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, sync_
 
 from tenantfair.compat import signals, task_backends
 from tenantfair.db.internals import adopt_locals, has_project_receivers
+from tenantfair.execution.call import Call
 from tenantfair.execution.context import Attempt, AttemptEnded
-from tenantfair.execution.execute import Call, Steps
+from tenantfair.execution.execute import Steps
 from tenantfair.execution.leftovers import attempts, owners, processes
 from tenantfair.runs import Outcome, Released
 from tenantfair.worker.context import Context

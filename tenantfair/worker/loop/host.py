@@ -152,7 +152,7 @@ class Host:
             if turn.guest is not None:
                 overdue += turn.guest.held.monitor.control.is_asked
             elif blocked == _NAMING_CHECKS:
-                self.log.warning("loop_blocked", "A callback blocks the event loop, at %s", self._place())
+                self.log.warning("loop_blocked", "A callback blocks the event loop, at %s", self._location())
             if overdue >= grace or blocked >= patience:
                 self._give_up(turn)
                 return
@@ -163,12 +163,17 @@ class Host:
             lease, message = guest.held.lease, "Run %s of %s blocks the event loop, at %s"
             with guest.context.config.naming_database():
                 self.log.warning(
-                    "loop_blocked", message, lease.run_id, lease.task_path, self._place(), **run_facts(lease)
+                    "loop_blocked",
+                    message,
+                    lease.run_id,
+                    lease.task_path,
+                    self._location(),
+                    **run_facts(lease),
                 )
         if guest.strikes == grace:
             self._mark(guest)
 
-    def _place(self) -> str:
+    def _location(self) -> str:
         frame = sys._current_frames().get(self._thread.ident or 0)
         return "an unknown place" if frame is None else f"{frame.f_code.co_filename}:{frame.f_lineno}"
 

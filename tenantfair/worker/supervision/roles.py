@@ -18,7 +18,7 @@ from tenantfair import frameworks, schema
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError, SchemaMismatch
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED, EXIT_UNFIT, Worker
-from tenantfair.worker.config import Place, WorkerOptions
+from tenantfair.worker.config import Position, WorkerOptions
 from tenantfair.worker.startup import declared_queues
 from tenantfair.worker.supervision import output
 from tenantfair.worker.supervision.children import Settle, Work
@@ -171,7 +171,7 @@ def _worker(process: WorkerProcess, flags: dict[str, Any]) -> Worker:
         options |= {"owns_process": True, "supervisor_pid": work.supervisor_pid, "began_at": work.began_at}
         options["has_siblings"] = (flags["processes"] or 1) > 1
         if work.board is not None:
-            options["place"] = Place(work.board, flags["processes"], is_reserve=work.number == RESERVE)
+            options["position"] = Position(work.board, flags["processes"], is_reserve=work.number == RESERVE)
     return Worker(**options)
 
 

@@ -76,7 +76,7 @@ _NEVER_STARTED: Final = (
 
 
 @dataclass(slots=True)
-class _Slot:
+class _Member:
     """One of the N workers, or the reserve, through all its restarts."""
 
     number: int
@@ -114,9 +114,9 @@ class Supervisor:
         self._program, self._options, self._began_at = program, options, time.monotonic()
         self._forwarded: list[int] = []
         self._is_single = options["processes"] is None
-        self._lenders = [_Slot(number + 1) for number in range(options["processes"] or 1)]
-        self._reserve = _Slot(RESERVE, is_done=True)
-        self._slots = [*self._lenders, self._reserve]
+        self._lenders = [_Member(number + 1) for number in range(options["processes"] or 1)]
+        self._reserve = _Member(RESERVE, is_done=True)
+        self._members = [*self._lenders, self._reserve]
         self._board: IO[bytes] | None = None
         self._tasks_left: int | None = options["max_tasks"]
         # When the first and the second request to stop were passed on.
@@ -174,7 +174,7 @@ class Supervisor:
         if address := self._options["metrics_port"]:
             from tenantfair.worker.system import metrics_server  # noqa: PLC0415 - large, and seldom needed
 
-            sockets = {slot.number: slot.metrics_socket for slot in self._slots}
+            sockets = {member.number: member.metrics_socket for member in self._members}
             workers = metrics_server.Workers(lambda: self._totals, sockets, has_labels=not self._is_single)
             try:
                 stack.callback(metrics_server.MetricsServer(*address, workers).stop)
@@ -192,7 +192,7 @@ class Supervisor:
         self._print_records(math.inf)
 
     def _children(self) -> list[Child]:
-        return [child for slot in self._slots for child in (*slot.workers(), *slot.settlers)]
+        return [child for member in self._members for child in (*member.workers(), *member.settlers)]
 
     def _forward(self, number: int, _: object) -> None:
         for child in self._children():
@@ -212,30 +212,30 @@ class Supervisor:
         if self._stops[1:] and time.monotonic() > self._stops[1] + _FORCED_SECONDS:
             self._stop_with(EXIT_FORCED)
             return False
-        for slot in self._slots:
-            for child in slot.workers():
-                self._check_worker(slot, child)
-            for child in list(slot.settlers):
-                self._check_settler(slot, child)
+        for member in self._members:
+            for child in member.workers():
+                self._check_worker(member, child)
+            for child in list(member.settlers):
+                self._check_settler(member, child)
             if not self._requests.count:
                 self._tend_reserve()
-                self._make_room(slot)
-                self._fill(slot)
+                self._make_room(member)
+                self._fill(member)
         children = self._children()
         self._totals = sum((Counter(child.report.counters) for child in children), self._ended.copy())
         self._touch_health_file()
         self._print_records(time.time() - _RELAY_SECONDS)
-        return bool(children) or not (self._requests.count or all(slot.is_done for slot in self._slots))
+        return bool(children) or not (self._requests.count or all(member.is_done for member in self._members))
 
-    def _check_worker(self, slot: _Slot, child: Child) -> None:
+    def _check_worker(self, member: _Member, child: Child) -> None:
         # In this order, so that the last report of a worker that has ended is read.
         code, now, was_healthy = child.process.poll(), time.monotonic(), child.report.is_healthy
-        if child.receive() and child is slot.child:
-            slot.has_loaded = True
+        if child.receive() and child is member.child:
+            member.has_loaded = True
             if child.report.is_healthy or was_healthy or now - child.started_at > _VALID_SECONDS:
-                slot.healthy_at = now if child.report.is_healthy else -math.inf
+                member.healthy_at = now if child.report.is_healthy else -math.inf
             if child.tables:
-                slot.wants_reserve = child.report.wants_reserve
+                member.wants_reserve = child.report.wants_reserve
             is_pair = self._is_single and not (self._reserve.is_done or self._options["reload"])
             if is_pair and child.report.drain_deadline is not None:
                 self._requests.pass_on(1)  # the two stand for one worker, whose drain ends the command
@@ -245,7 +245,7 @@ class Supervisor:
             while self._records and code is None and not child.report.is_finished:
                 child.send(self._records.popleft())
         if code is not None:
-            self._judge(slot, child, code)
+            self._judge(member, child, code)
         elif child.killed_as:
             child.process.kill()
         elif cause := child.reason_to_kill(min(self._stops, default=math.inf)):
@@ -268,10 +268,10 @@ class Supervisor:
             self._has_warned_of_logs = True
             log.warning("settings_doubtful", _SHARED_LOGS, ", ".join(report.rotating_files))
 
-    def _judge(self, slot: _Slot, child: Child, code: int) -> None:
-        """Decide what the end of a worker means for its runs, for its slot and for the command."""
-        is_current, report = child is slot.child, child.report
-        self._clear_away(slot, child)
+    def _judge(self, member: _Member, child: Child, code: int) -> None:
+        """Decide what the end of a worker means for its runs, for its member and for the command."""
+        is_current, report = child is member.child, child.report
+        self._clear_away(member, child)
         facts = Exit(
             code=code,
             is_asked_to_stop=bool(self._requests.count),
@@ -279,7 +279,7 @@ class Supervisor:
             has_begun=bool(child.tables),
             is_finished=report.is_finished,
             had_predecessor=child.had_predecessor,
-            is_unloaded_reserve=slot is self._reserve and not slot.has_loaded,
+            is_unloaded_reserve=member is self._reserve and not member.has_loaded,
             is_only_worker=self._is_single and is_current,
             reloads=self._options["reload"],
             wants_successor=report.wants_successor and self._tasks_left != 0,
@@ -293,93 +293,93 @@ class Supervisor:
                 is_harmless = (code == -signal.SIGTERM) if child.tables else (code < 0)
                 self._stop_with(EXIT_DRAINED if is_harmless else EXIT_UNDRAINED if child.killed_as else code)
             case Ending.CLASHED:
-                self._back_off(slot, f"{ended} {_BESIDE_PREDECESSOR}")
+                self._back_off(member, f"{ended} {_BESIDE_PREDECESSOR}")
             case Ending.RESERVE_UNFIT:
                 self._stop_with(code or EXIT_FORCED)
                 log.critical("process_unfit", "%s %s", ended, _BESIDE_LENDER)
-            case Ending.NEVER_STARTED if may_end and slot is not self._reserve:
-                slot.is_done = True
+            case Ending.NEVER_STARTED if may_end and member is not self._reserve:
+                member.is_done = True
                 self._codes.add(EXIT_FORCED)
                 log.critical("process_unfit", "%s %s", ended, _NEVER_STARTED)
             case Ending.NEVER_STARTED:
-                self._back_off(slot, f"{ended} {_NEVER_STARTED}")
+                self._back_off(member, f"{ended} {_NEVER_STARTED}")
             case Ending.RECYCLED:
                 self._count("recycled")
-                slot.failures, slot.healthy_at = 0, time.monotonic()
+                member.failures, member.healthy_at = 0, time.monotonic()
             case Ending.DRAINED:
-                slot.is_done |= is_current and may_end
+                member.is_done |= is_current and may_end
             case Ending.INCOMPLETE:
-                slot.is_done = True
+                member.is_done = True
                 self._codes.add(code)
             case Ending.FINAL:
                 self._stop_with(code)
                 if not self._is_single:
                     log.critical("process_unfit", "%s; all are stopped", ended)
             case Ending.CRASHED:
-                self._note_crash(slot, child)
-                self._back_off(slot, f"{ended} {_BESIDE_LENDER}" if facts.is_unloaded_reserve else ended)
+                self._note_crash(member, child)
+                self._back_off(member, f"{ended} {_BESIDE_LENDER}" if facts.is_unloaded_reserve else ended)
 
-    def _clear_away(self, slot: _Slot, child: Child) -> None:
-        """Take a worker that has ended out of its slot, and have the runs that it has left settled."""
+    def _clear_away(self, member: _Member, child: Child) -> None:
+        """Take a worker that has ended from its member, and have the runs that it has left settled."""
         child.close()
         report = child.report
         self._ended.update(report.counters)
         if any(table.rows() for table in child.tables) and not self._stops[1:]:
             cause = child.killed_as or ("stopped" if report.is_finished else "crashed")
-            self._settle(slot, child.file, Death(cause, time.monotonic(), report))
-            self._resume_batch(slot)
+            self._settle(member, child.file, Death(cause, time.monotonic(), report))
+            self._resume_batch(member)
         else:
             child.file.close()
-        if child is slot.child:
-            self._vacate(slot, child)
+        if child is member.child:
+            self._vacate(member, child)
         else:
-            slot.predecessors.remove(child)
-            if slot is self._reserve:
-                self._resume_batch(slot)
+            member.predecessors.remove(child)
+            if member is self._reserve:
+                self._resume_batch(member)
 
-    def _note_crash(self, slot: _Slot, child: Child) -> None:
+    def _note_crash(self, member: _Member, child: Child) -> None:
         self._count("crashed")
         # A task's crash does not repeat, because its tenant is isolated now.
         had_tasks = any(table.running() for table in child.tables)
         if had_tasks or time.monotonic() - child.started_at > _LONGEST_BACKOFF:
-            slot.failures = 0
+            member.failures = 0
         if self._tasks_left == 0:
             self._codes.add(EXIT_UNDRAINED if child.killed_as else EXIT_FORCED)
 
-    def _resume_batch(self, slot: _Slot) -> None:
-        """Have a worker look for the runs that one in `slot` has left behind."""
+    def _resume_batch(self, member: _Member) -> None:
+        """Have a worker look for the runs that one of `member` has left behind."""
         if self._options["batch"]:
-            (self._lenders[0] if slot is self._reserve else slot).is_done = False
+            (self._lenders[0] if member is self._reserve else member).is_done = False
 
     def _tend_reserve(self) -> None:
         """Let the reserve start when a worker asks for it, and finish when none does any more."""
         reserve = self._reserve
-        is_wanted = any(slot.wants_reserve and not slot.is_done for slot in self._lenders)
+        is_wanted = any(member.wants_reserve and not member.is_done for member in self._lenders)
         if reserve.child and not (is_wanted or reserve.is_done):
             reserve.child.send("finish")
         reserve.is_done = not is_wanted
 
-    def _settle(self, slot: _Slot, file: IO[bytes], death: Death) -> None:
+    def _settle(self, member: _Member, file: IO[bytes], death: Death) -> None:
         try:
             settler = Child(self._program, Settle(options=self._options, death=death), file, has_input=False)
         except OSError as error:
             _end_settling(file, death)
             log.error("settling_failed", "The runs of a dead worker go on when their leases end: %s", error)
         else:
-            slot.settlers[settler] = death
+            member.settlers[settler] = death
 
-    def _check_settler(self, slot: _Slot, settler: Child) -> None:
+    def _check_settler(self, member: _Member, settler: Child) -> None:
         code = settler.process.poll()
         settler.receive()
         if code is None:
-            if time.monotonic() > slot.settlers[settler].at + SETTLING_SECONDS:
+            if time.monotonic() > member.settlers[settler].at + SETTLING_SECONDS:
                 settler.process.kill()
             return
         settler.close()
         self._ended.update(settler.report.counters)
-        death = slot.settlers.pop(settler)
+        death = member.settlers.pop(settler)
         if code == -signal.SIGTERM:  # a process manager has signalled every process
-            self._settle(slot, settler.file, death)
+            self._settle(member, settler.file, death)
             return
         _end_settling(settler.file, death)
         if code != EXIT_DRAINED or not settler.has_reported:
@@ -388,50 +388,52 @@ class Supervisor:
                 message += f". The process for that has not started. {LOADED_BESIDE}"
             log.error("settling_failed", message, death.report.worker_id)
 
-    def _make_room(self, slot: _Slot) -> None:
+    def _make_room(self, member: _Member) -> None:
         """Let a retiring worker go on beside a successor, and bound the number of those that do."""
-        if (child := slot.child) is None or time.monotonic() - child.retiring_since < _OVERLAP_SECONDS:
+        if (child := member.child) is None or time.monotonic() - child.retiring_since < _OVERLAP_SECONDS:
             return
-        damaged = [each for each in slot.workers() if each.report.is_damaged and not each.report.must_finish]
+        damaged = [
+            each for each in member.workers() if each.report.is_damaged and not each.report.must_finish
+        ]
         if len(damaged) > _MOST_DAMAGED:
             if not damaged[0].is_dismissed:
                 damaged[0].is_dismissed = True
                 damaged[0].send("retire")
         # Each predecessor still has a task, so this many leave no thread free.
-        elif len(slot.predecessors) < child.report.concurrency and not (
+        elif len(member.predecessors) < child.report.concurrency and not (
             self._is_single and child.report.tasks_left == 0
         ):
-            slot.predecessors.append(child)
+            member.predecessors.append(child)
             child.send("replaced")
-            self._vacate(slot, child)
+            self._vacate(member, child)
 
-    def _vacate(self, slot: _Slot, child: Child) -> None:
-        slot.child, slot.phase = None, child.report.phase or slot.phase
+    def _vacate(self, member: _Member, child: Child) -> None:
+        member.child, member.phase = None, child.report.phase or member.phase
         if self._is_single and self._tasks_left is not None:
             # The last report of a worker that has crashed is out of date.
             left = max(self._tasks_left - int(sum(table[STARTS] for table in child.tables)), 0)
             self._tasks_left = child.report.tasks_left if child.report.wants_successor else left
 
-    def _fill(self, slot: _Slot) -> None:
-        slot.is_done |= self._tasks_left == 0
+    def _fill(self, member: _Member) -> None:
+        member.is_done |= self._tasks_left == 0
         # After the settling, so that the new worker finds the guilty tenants isolated.
-        if slot.child or slot.is_done or slot.settlers or time.monotonic() < slot.start_at:
+        if member.child or member.is_done or member.settlers or time.monotonic() < member.start_at:
             return
         try:
             self._board = self._board or open_shared_file()
-            slot.child = Child(
-                self._program, self._work_of(slot), open_shared_file(), has_input=self._is_single
+            member.child = Child(
+                self._program, self._work_of(member), open_shared_file(), has_input=self._is_single
             )
         except Exception as error:  # no process or no file can be had
-            self._back_off(slot, f"A worker process cannot be started: {error}")
+            self._back_off(member, f"A worker process cannot be started: {error}")
             if isinstance(error, FileNotFoundError):  # the release has been deleted
                 self._stop_with(EXIT_FORCED)
         else:
-            slot.child.had_predecessor = bool(slot.predecessors)
+            member.child.had_predecessor = bool(member.predecessors)
 
-    def _work_of(self, slot: _Slot) -> Work:
-        worker_id, suffix = self._options["worker_id"], "" if self._is_single else f"-{slot.number}"
-        if slot is self._reserve:
+    def _work_of(self, member: _Member) -> Work:
+        worker_id, suffix = self._options["worker_id"], "" if self._is_single else f"-{member.number}"
+        if member is self._reserve:
             suffix = "-reserve"
         own = {
             "worker_id": worker_id and worker_id[: LONGEST_WORKER_ID - len(suffix)] + suffix,
@@ -441,19 +443,19 @@ class Supervisor:
         }
         return Work(
             options=self._options | own,
-            number=slot.number,
-            phase=slot.phase,
+            number=member.number,
+            phase=member.phase,
             supervisor_pid=os.getpid(),
             began_at=self._began_at,
             folder=self._program.folder,
             board=self._board.fileno() if self._board else None,
         )
 
-    def _back_off(self, slot: _Slot, reason: str) -> None:
-        slot.failures += 1
-        pause = backoff(slot.failures + 2, longest=_LONGEST_BACKOFF)
-        slot.start_at = time.monotonic() + pause
-        then = "" if slot.child or self._tasks_left == 0 else f"; starting another in {pause:.1f} s"
+    def _back_off(self, member: _Member, reason: str) -> None:
+        member.failures += 1
+        pause = backoff(member.failures + 2, longest=_LONGEST_BACKOFF)
+        member.start_at = time.monotonic() + pause
+        then = "" if member.child or self._tasks_left == 0 else f"; starting another in {pause:.1f} s"
         log.error("process_died", "%s%s", reason, then)
 
     def _count(self, event: str) -> None:
@@ -463,7 +465,7 @@ class Supervisor:
         now, path = time.monotonic(), self._options["health_file"]
         if path is None or now < self._touch_at:
             return
-        if all(slot.is_done or now - slot.healthy_at < _VALID_SECONDS for slot in self._slots):
+        if all(member.is_done or now - member.healthy_at < _VALID_SECONDS for member in self._members):
             self._touch_at = now + _TOUCH_SECONDS
             try:
                 path.touch()

@@ -43,7 +43,7 @@ class LeaseTable:
     """The table number `index` in a file, which is extended if necessary."""
 
     def __init__(self, descriptor: int, rows: int, index: int = 0) -> None:
-        self.place = descriptor, rows, index
+        self.address = descriptor, rows, index
         used = _ROWS + rows * _ROW.size
         size = used + -used % mmap.ALLOCATIONGRANULARITY
         self.end = size * (index + 1)

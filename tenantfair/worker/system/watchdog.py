@@ -103,7 +103,7 @@ class Watchdog:
         program = without_project(watchdog_process.__name__)
         try:
             self._process = program.start(
-                self.table.place[:1], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
+                self.table.address[:1], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
             )
             assert self._process.stdin is not None  # noqa: S101 - a pipe was asked for
             self._process.stdin.write(_line(configuration))
@@ -156,7 +156,7 @@ class Watchdog:
         return {
             "leftovers": [process_table.MARK_PREFIX, os.getsid(0)],
             "worker": os.getpid(),
-            "table": self.table.place,
+            "table": self.table.address,
             "interval": self._interval,
             "params": self._sent_params,
             "settings": self._session_settings,

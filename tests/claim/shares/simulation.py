@@ -15,7 +15,7 @@ from django.test import override_settings
 
 from tenantfair import policy
 from tenantfair.claim import claim_due
-from tenantfair.worker.config import Place
+from tenantfair.worker.config import Position
 from tenantfair.worker.system.shared_files import open_shared_file
 from tests.support.claims import at, clear
 from tests.support.worker_parts import DispatcherRig
@@ -202,10 +202,10 @@ def command(flags, stack):
     start = partial(
         DispatcherRig, threads=threads, reserve=reserve, queues=queues, has_siblings=processes > 1
     )
-    place = Place(stack.enter_context(open_shared_file()).fileno(), processes, is_reserve=False)
-    workers = [start(place=place if is_split else None) for _ in range(processes)]
+    position = Position(stack.enter_context(open_shared_file()).fileno(), processes, is_reserve=False)
+    workers = [start(position=position if is_split else None) for _ in range(processes)]
     if workers[0].context.config.part:
-        workers.append(start(place=place._replace(is_reserve=True)))
+        workers.append(start(position=position._replace(is_reserve=True)))
     for worker in workers:
         worker.context.state._read_rates()
     return workers

@@ -113,7 +113,7 @@ MUTANTS = (
         "isolate-tenant",
         "A task runs as the tenant of its run.",
         PythonFunction(
-            "tenantfair.execution.execute:_Execution.outcome",
+            "tenantfair.execution.rules:Execution.outcome",
             "set_run_tenant(tenant_id)",
             "set_run_tenant(None)",
         ),

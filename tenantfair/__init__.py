@@ -24,7 +24,7 @@ _LAZY = {
     "RunContext": "tenantfair.execution",
     "metadata": "tenantfair.current.run_metadata",
     "current_metadata": "tenantfair.current.run_metadata",
-    "process_kind": "tenantfair.processes.process_kinds",
+    "process_kind": "tenantfair.utils.process_kinds",
     "InvalidTask": "tenantfair.compat",
 }
 

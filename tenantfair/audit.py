@@ -14,11 +14,11 @@ from uuid import UUID
 
 from django.db.models import Func, TextField
 
-from tenantfair.core.context_variables import override
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import AuditEntry
 from tenantfair.run_ids import new_run_id
+from tenantfair.utils.context_variables import override
 
 __all__ = ["acting_as"]
 

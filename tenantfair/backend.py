@@ -50,8 +50,6 @@ from tenantfair.current.task_results import CURRENT, ResultOwner, RunResult, nam
 from tenantfair.db.tenant_schemas import public_schema, tenant_connection
 from tenantfair.db.transactions import has_broken_transaction
 from tenantfair.exceptions import InvalidPayload, InvalidRun, InvalidTenant, RunNotFound
-from tenantfair.parsing.quantities import is_integer, shown
-from tenantfair.parsing.spelling import unknown_keys
 from tenantfair.tenant_task import CALL_OPTIONS, TenantTask, for_tenant, task_options
 from tenantfair.tenants import (
     TENANTLESS,
@@ -65,6 +63,8 @@ from tenantfair.tenants import (
     tenant_text,
     unless_refused,
 )
+from tenantfair.utils.quantities import is_integer, shown
+from tenantfair.utils.spelling import unknown_keys
 
 __all__ = ["Options", "TenantFairBackend", "TenantTask", "for_tenant", "task_options"]
 

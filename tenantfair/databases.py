@@ -29,7 +29,7 @@ from tenantfair.exceptions import (
     RunNotFound,
     UnknownDatabase,
 )
-from tenantfair.parsing.quantities import shown
+from tenantfair.utils.quantities import shown
 
 T = TypeVar("T")
 

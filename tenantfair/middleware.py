@@ -18,12 +18,12 @@ from django.utils.module_loading import import_string
 
 from tenantfair.conf import get_settings
 from tenantfair.conf.values import SETTING
-from tenantfair.connections import commit_callbacks
-from tenantfair.core.context_variables import override
 from tenantfair.db.other_connections import on_other_connections
 from tenantfair.db.transactions import has_broken_transaction
 from tenantfair.exceptions import ConfigurationError, InvalidTenant
 from tenantfair.tenants import RequestSource, chosen_tenant, tenant_from, tenant_text, validate_tenant
+from tenantfair.utils import commit_callbacks
+from tenantfair.utils.context_variables import override
 
 __all__ = ["TenantMiddleware"]
 

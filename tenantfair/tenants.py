@@ -20,9 +20,9 @@ from functools import cache, partial, wraps
 from typing import Any, Final, TypeAlias
 from uuid import UUID
 
-from tenantfair.connections import commit_callbacks
-from tenantfair.core.context_variables import override
 from tenantfair.exceptions import InvalidTenant
+from tenantfair.utils import commit_callbacks
+from tenantfair.utils.context_variables import override
 
 __all__ = ["TENANTLESS", "TenantKey", "current_tenant", "tenant", "validate_scope", "validate_tenant"]
 

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from statistics import median
 
 from example_project.demo.engines import CAP, SLOTS, THREADS, Job, Site, site
-from tenantfair.parsing.quantities import HOUR
+from tenantfair.utils.quantities import HOUR
 
 # The quick start's reserve, and as many hanging tenants as it allows for.
 RESERVE = 3

@@ -15,7 +15,7 @@ from example_project.devserver.database import server
 from example_project.devserver.postgres import PostgresError
 from example_project.devserver.processes import ChildFailed, Stopped, stoppable
 from tenantfair.management.values import duration, integer
-from tenantfair.parsing.quantities import MINUTE
+from tenantfair.utils.quantities import MINUTE
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

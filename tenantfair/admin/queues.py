@@ -39,9 +39,9 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Queue, WorkerStatus
 from tenantfair.monitoring import Problem, Wait, breakdown, findings
 from tenantfair.monitoring.breakdown import Breakdown
-from tenantfair.parsing.quantities import MAX_BURST
 from tenantfair.policy import QueueLimit
 from tenantfair.runs.explanation.capacity import Capacity, read_capacity
+from tenantfair.utils.quantities import MAX_BURST
 
 _COUNTED: Final = ("due", "running", "scheduled", "retrying")
 

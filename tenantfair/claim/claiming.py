@@ -19,8 +19,8 @@ from tenantfair.claim.records import Answer, Call, ClaimBatch, Lease, Plan, Pref
 from tenantfair.conf import get_settings
 from tenantfair.db import Database, prepared, sqlstates
 from tenantfair.exceptions import ClaimUnavailable, ConfigurationError
-from tenantfair.parsing.quantities import is_integer, shown
 from tenantfair.sql import statement
+from tenantfair.utils.quantities import is_integer, shown
 
 # The refusals that arrive as an error instead of an error row. Nothing was claimed in either case.
 _REFUSALS: Final = {

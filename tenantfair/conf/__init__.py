@@ -23,8 +23,8 @@ from django.db.models import Field, Model
 from tenantfair.conf import rules
 from tenantfair.conf.values import AUTOMATIC, LEAVE_FIFO, MAX_CAP, OF_POOL, SETTING, Settings
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.parsing.quantities import shown
-from tenantfair.parsing.spelling import misspelt_keys, without_effect
+from tenantfair.utils.quantities import shown
+from tenantfair.utils.spelling import misspelt_keys, without_effect
 
 # The defaults of a project without tenants. It has no neighbour to protect, so only threads limit its runs.
 _WITHOUT_TENANTS: Final = {

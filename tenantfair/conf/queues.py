@@ -7,8 +7,8 @@ from typing import Any
 
 from tenantfair.conf.values import MAX_CAP
 from tenantfair.exceptions import InvalidOption
-from tenantfair.parsing.quantities import MAX_BURST, is_integer, rate_columns, shown
-from tenantfair.parsing.spelling import unknown_keys
+from tenantfair.utils.quantities import MAX_BURST, is_integer, rate_columns, shown
+from tenantfair.utils.spelling import unknown_keys
 
 
 def is_queue_name(value: object) -> bool:

@@ -23,8 +23,8 @@ from tenantfair.conf.values import (
     TenantMode,
 )
 from tenantfair.exceptions import ConfigurationError, InvalidOption
-from tenantfair.parsing.quantities import HOUR, MAX_BURST, is_integer, parse_rate, read_seconds, shown
-from tenantfair.parsing.spelling import unknown_keys
+from tenantfair.utils.quantities import HOUR, MAX_BURST, is_integer, parse_rate, read_seconds, shown
+from tenantfair.utils.spelling import unknown_keys
 
 _LONGEST_RETENTION = 36_525 * 86_400
 _PRUNED_STATES = ("completed", "failed", "cancelled")

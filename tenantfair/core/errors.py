@@ -18,8 +18,8 @@ from types import FrameType, TracebackType
 from typing import Any, Final
 
 from tenantfair.conf import installed_frameworks
-from tenantfair.connections.own_connections import close_own_connections
 from tenantfair.exceptions import TenantFairError
+from tenantfair.utils.own_connections import close_own_connections
 
 MAX_FRAMES: Final = 64
 _MAX_EXCEPTIONS: Final = 32

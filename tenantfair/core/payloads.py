@@ -21,8 +21,8 @@ from typing import Any, Final, NoReturn
 from tenantfair import frameworks
 from tenantfair.conf import get_settings
 from tenantfair.conf.values import MOST_PAYLOAD_BYTES, Settings
-from tenantfair.core.context_variables import override
 from tenantfair.exceptions import InvalidPayload
+from tenantfair.utils.context_variables import override
 
 # Longer containers are written piece by piece, which ends early when they are too large.
 _FLAT_ITEMS: Final = 64

@@ -16,7 +16,7 @@ from tenantfair.compat import AnyTask, task_backends
 from tenantfair.conf import get_settings
 from tenantfair.conf.values import LEAVE_FIFO
 from tenantfair.exceptions import ConfigurationError, InvalidRun
-from tenantfair.parsing.quantities import clock_problem, is_integer, read_seconds, shown
+from tenantfair.utils.quantities import clock_problem, is_integer, read_seconds, shown
 
 T = TypeVar("T")
 

@@ -13,11 +13,11 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from tenantfair.connections import commit_callbacks
 from tenantfair.core import payloads
-from tenantfair.core.context_variables import override
 from tenantfair.exceptions import InvalidPayload
 from tenantfair.tenants import TENANTLESS_SCOPE, run_scope
+from tenantfair.utils import commit_callbacks
+from tenantfair.utils.context_variables import override
 
 MAX_BYTES: Final = 4096
 

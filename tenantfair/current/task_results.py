@@ -8,8 +8,8 @@ from enum import Enum
 from typing import Final, TypeAlias
 
 from tenantfair.compat import AnyTaskResult
-from tenantfair.core.context_variables import override
 from tenantfair.tenants import ALL_TENANTS, AllTenants, TenantKey, Tenantless
+from tenantfair.utils.context_variables import override
 
 
 class Current(Enum):

@@ -15,8 +15,8 @@ from pkgutil import resolve_name
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.db.tenant_schemas import has_schemas, is_tenant_app, tenant_connection
+from tenantfair.utils.own_connections import own_connections
 
 MANAGER: Final = "django.contrib.contenttypes.models.ContentTypeManager"
 

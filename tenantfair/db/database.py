@@ -15,8 +15,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from tenantfair.db import prepared
 from tenantfair.db.sqlstates import DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE, sqlstate
 from tenantfair.exceptions import SchemaMismatch
-from tenantfair.processes.jitter import jittered
 from tenantfair.sql import statement
+from tenantfair.utils.jitter import jittered
 
 T = TypeVar("T")
 Params: TypeAlias = Mapping[str, Any] | Sequence[Any] | None

@@ -17,10 +17,10 @@ from typing import Any, Final, TypeVar
 import psycopg
 from django.db import connections
 
-from tenantfair.connections.own_connections import close_own_connections
 from tenantfair.db import internals
 from tenantfair.db.tenant_schemas import with_current_schema
 from tenantfair.db.wrapper import Wrapper
+from tenantfair.utils.own_connections import close_own_connections
 
 T = TypeVar("T")
 

@@ -16,9 +16,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.urls import get_script_prefix, get_urlconf, set_script_prefix, set_urlconf
 from django.utils import timezone, translation
 
-from tenantfair.connections.own_connections import close_own_connections, own_connections
 from tenantfair.db import dedicated
 from tenantfair.db.tenant_schemas import schema_restored, with_current_schema
+from tenantfair.utils.own_connections import close_own_connections, own_connections
 
 
 @contextmanager

@@ -10,10 +10,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.errors import InFailedSqlTransaction
 from psycopg.pq import TransactionStatus
 
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.db import sqlstates
 from tenantfair.db.database import Database
 from tenantfair.db.queries import is_busy
+from tenantfair.utils.own_connections import own_connections
 
 
 class Transactions:

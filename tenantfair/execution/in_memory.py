@@ -23,8 +23,8 @@ from tenantfair.execution import ctrl_c
 from tenantfair.execution.context import Attempt, LeaseMonitor
 from tenantfair.execution.ended import Ended, EndState, stored_end
 from tenantfair.execution.execute import Steps
-from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.results import change, from_lease, task_errors
+from tenantfair.execution.thread_state import SharedCaches
 from tenantfair.runs import UNSET, Abandoned, Completed, Failed, Outcome, Retry, Snoozed, Waiting, Yielded
 from tenantfair.runs.new import Columns, Enqueued, NewRun, Preparation
 from tenantfair.runs.outcomes import LONGEST_HOLD, outcome_name

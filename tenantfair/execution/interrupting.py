@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from tenantfair.db.queries import cancel_queries
 from tenantfair.execution import leftovers
+from tenantfair.execution.connections.task import running
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.sessions.task import running
 
 
 def interrupt(control: CallControl) -> None:

@@ -10,8 +10,8 @@ from tenantfair.claim.claiming import read_payloads
 from tenantfair.claim.records import Lease
 from tenantfair.core.errors import safe_error_text
 from tenantfair.db import Database
+from tenantfair.execution.connections.task import running
 from tenantfair.execution.control import TaskInterrupted
-from tenantfair.execution.sessions.task import running
 from tenantfair.runs import Abandoned, Outcome, Released
 from tenantfair.runs.notifying.log_facts import about
 from tenantfair.telemetry.logs import log_safely

@@ -22,18 +22,18 @@ from tenantfair.core.task_options import asked_wait, asks_hold, options_of, requ
 from tenantfair.current import run_metadata
 from tenantfair.exceptions import InvalidPayload, RetryAfter, SchemaNotReady, TaskTimeout
 from tenantfair.execution.call import Call
+from tenantfair.execution.connections import task as sessions
+from tenantfair.execution.connections.transactions import OpenTransactions
 from tenantfair.execution.context import (
     Attempt,
     AttemptEnded,
     RunContext,
 )
-from tenantfair.execution.isolation import SharedCaches
 from tenantfair.execution.leftovers import keeping_schema, processes
 from tenantfair.execution.reporting import Reporter, log_abandoned, logger
 from tenantfair.execution.resolve import MOST_MISFITS, is_refused_call
 from tenantfair.execution.results import change
-from tenantfair.execution.sessions import task as sessions
-from tenantfair.execution.sessions.transactions import OpenTransactions
+from tenantfair.execution.thread_state import SharedCaches
 from tenantfair.runs import Abandoned, Completed, Failed, Outcome, Released, Retry, Yielded
 from tenantfair.runs.enqueuing import backlog
 from tenantfair.runs.notifying import hooks

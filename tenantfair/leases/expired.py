@@ -17,9 +17,9 @@ from tenantfair.db.plans import index_scans_only, pk_in
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Run
 from tenantfair.models.runs import expired_before, lease_has_expired
-from tenantfair.parsing.quantities import is_integer, shown
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.runs.states import SLICES
+from tenantfair.utils.quantities import is_integer, shown
 
 DEFAULT_LIMIT: Final = 100
 # How many expired leases are compared to find the oldest. An index on their age would slow every claim.

@@ -36,11 +36,11 @@ from tenantfair.management.base import (
 )
 from tenantfair.management.output import counted
 from tenantfair.management.values import duration, time_or_age
-from tenantfair.parsing.quantities import DAY
 from tenantfair.runs import ALL_TENANTS, TENANTLESS, BulkResult
 from tenantfair.runs.actions.selection import databases_with_runs, scope_key_of, select, state_names
 from tenantfair.runs.states import Transition, Word
 from tenantfair.tenants import tenant_text
+from tenantfair.utils.quantities import DAY
 from tenantfair.worker.system.signals import LastStop
 
 R = TypeVar("R")

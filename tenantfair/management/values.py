@@ -16,7 +16,7 @@ from typing import Final
 from django.utils import timezone
 from django.utils.dateparse import parse_datetime
 
-from tenantfair.parsing.quantities import DAY, THOUSANDS, clock_problem, parse_duration, spell_duration
+from tenantfair.utils.quantities import DAY, THOUSANDS, clock_problem, parse_duration, spell_duration
 
 _SIZE: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?) *(?:([KMG])(?:i?B)?)?", re.IGNORECASE | re.ASCII)
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from django.db import models
 
 from tenantfair.core.cron import normal_form
-from tenantfair.parsing.quantities import parse_duration
+from tenantfair.utils.quantities import parse_duration
 
 if TYPE_CHECKING:
     _Text = models.TextField[str, str]

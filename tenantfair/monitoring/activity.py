@@ -14,7 +14,7 @@ from tenantfair.exceptions import InvalidOption, RunPoisoned
 from tenantfair.models import AuditEntry
 from tenantfair.models.runs import FAILED_AT, HAS_FAILED, Run
 from tenantfair.monitoring.workers import send_report
-from tenantfair.parsing.quantities import is_integer, shown
+from tenantfair.utils.quantities import is_integer, shown
 
 Period = Literal["hour", "day"]
 

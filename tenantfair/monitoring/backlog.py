@@ -14,8 +14,8 @@ from django.db.models import Count
 from tenantfair.db import Database
 from tenantfair.db.plans import without_sorts
 from tenantfair.models import Run, Survey
-from tenantfair.parsing.quantities import DAY, HOUR
 from tenantfair.runs.states import IS_RETRYING
+from tenantfair.utils.quantities import DAY, HOUR
 
 RUNS_PER_STEP: Final = 20_000
 # Bounds the stored row, however many tasks and queues there are.

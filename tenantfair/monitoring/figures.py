@@ -27,11 +27,11 @@ from tenantfair.monitoring.queue_waits import targets, unexplained, watched_queu
 from tenantfair.monitoring.retries import Restarts, Retries, read_restarts, read_retries
 from tenantfair.monitoring.survey import LEADERS, SurveyPass
 from tenantfair.monitoring.trend import Trend
-from tenantfair.parsing.quantities import is_integer, shown
 from tenantfair.policy import DefaultPolicy, get_default
 from tenantfair.policy.inspection import count_own_writes
 from tenantfair.runs.explanation.capacity import Capacity, read_capacity
 from tenantfair.runs.states import SLICES, database_now
+from tenantfair.utils.quantities import is_integer, shown
 
 # With up to this many tenants that have unfinished runs, all of them are measured.
 LIVE_TENANTS: Final = 250

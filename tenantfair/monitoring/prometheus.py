@@ -34,8 +34,8 @@ from tenantfair.monitoring.queue_waits import targets, watched_queues
 from tenantfair.monitoring.shared_gauges import recent_or_new
 from tenantfair.monitoring.survey import LEADERS
 from tenantfair.monitoring.wanted import queue_names, wanted_threads
-from tenantfair.parsing.quantities import is_integer, read_seconds, shown
 from tenantfair.telemetry.logs import EventLog
+from tenantfair.utils.quantities import is_integer, read_seconds, shown
 
 __all__ = ["DomainCollector", "metrics_view"]
 

@@ -15,9 +15,9 @@ from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy, Schedule
 from tenantfair.monitoring.chores import has_chores
 from tenantfair.monitoring.loads import Count
-from tenantfair.parsing.quantities import shown
 from tenantfair.policy.boot import has_new_rates
 from tenantfair.policy.inspection import count_own_writes
+from tenantfair.utils.quantities import shown
 
 # The key of all queues that the caller has not named.
 OTHER: Final = "(other)"

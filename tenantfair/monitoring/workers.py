@@ -18,8 +18,8 @@ from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption, WorkerNotFound
 from tenantfair.models import WorkerStatus
 from tenantfair.models.monitoring import DEAD_KEPT
-from tenantfair.parsing.quantities import shown
 from tenantfair.sql import statement
+from tenantfair.utils.quantities import shown
 
 
 def request_drain(worker_id: str, *, using: str | None = None) -> int:

@@ -15,9 +15,9 @@ from tenantfair.db import Database
 from tenantfair.exceptions import MoveRefused, UnknownDatabase
 from tenantfair.models import Partition, PeriodicTask, Run
 from tenantfair.models.runs import lease_has_expired
-from tenantfair.parsing.quantities import shown
 from tenantfair.policy.tenants import lock_partition
 from tenantfair.runs.states import IS_CLAIMED, IS_UNCLAIMED, NO_CLAIM, UNFINISHED, ids_in_states, in_states
+from tenantfair.utils.quantities import shown
 
 # The entries of `move_state` that say that rows are being handed over.
 UNDER_WAY: Final = ("batch", "batches")

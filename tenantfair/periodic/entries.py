@@ -21,11 +21,11 @@ from tenantfair.core.cron import normal_form
 from tenantfair.core.task_options import options_of, require_arguments_fit
 from tenantfair.core.task_paths import UnknownTask, find_task
 from tenantfair.exceptions import ConfigurationError, InvalidPayload, InvalidRun, InvalidTenant
-from tenantfair.parsing.quantities import read_seconds, shown
-from tenantfair.parsing.spelling import suggestion
 from tenantfair.periodic.schedules import Cron, Every, Schedule
 from tenantfair.runs.new import Columns, NewRun, Preparation, run_defaults
 from tenantfair.tenants import TENANTLESS, Tenantless, validate_tenant
+from tenantfair.utils.quantities import read_seconds, shown
+from tenantfair.utils.spelling import suggestion
 
 # A tick that is older than this when a worker finds it was missed.
 GRACE: Final = timedelta(seconds=60)

@@ -31,9 +31,9 @@ from tenantfair.periodic.rows import read_row
 from tenantfair.periodic.schedules import INSTANT
 from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker, stored_error
 from tenantfair.policy import placement
-from tenantfair.processes.jitter import jittered
 from tenantfair.run_ids import derived_run_id
 from tenantfair.runs.new import Columns
+from tenantfair.utils.jitter import jittered
 
 _BATCH: Final = 100
 # The most rows of one tenant in a batch.

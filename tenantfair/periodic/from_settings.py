@@ -26,8 +26,8 @@ from tenantfair.periodic.fan_out import Pass, Progress
 from tenantfair.periodic.inserting import is_lock_timeout, without_waiting
 from tenantfair.periodic.schedules import INSTANT
 from tenantfair.periodic.ticker import PATIENCE, SOON, Call, Start, Ticker, stored_error
-from tenantfair.processes.jitter import jittered
 from tenantfair.tenants import TENANTLESS, validate_tenant
+from tenantfair.utils.jitter import jittered
 
 _LONGEST_BACKOFF: Final = 60
 # After a lock or an outage the entry is still valid, and must fire soon after the end of it.

@@ -18,9 +18,9 @@ from tenantfair.conf.values import Settings
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.models import Policy, WorkerStatus
-from tenantfair.parsing.quantities import rate_columns
 from tenantfair.policy.domain import DefaultPolicy, announce, describe, get_default
 from tenantfair.policy.queues import limits_drift, queues_drift
+from tenantfair.utils.quantities import rate_columns
 
 T = TypeVar("T")
 

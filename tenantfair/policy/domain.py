@@ -32,10 +32,10 @@ from tenantfair.exceptions import (
     StaleVersion,
 )
 from tenantfair.models import MAX_SCAN_BUDGET, MIN_SCAN_BUDGET, Policy
-from tenantfair.parsing.quantities import is_integer, shown, written_rates
 from tenantfair.policy import aside
 from tenantfair.policy.options import validate_cap
 from tenantfair.signals import cap_changed
+from tenantfair.utils.quantities import is_integer, shown, written_rates
 
 MAX_VERSION: Final = 2**63 - 1
 # How many batches of runs the pause or the resume of a task goes through before it returns.

@@ -20,12 +20,12 @@ from tenantfair.db import Database
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import InactiveEngine, InvalidOption, NotInitialized
 from tenantfair.models import Partition
-from tenantfair.parsing.quantities import is_integer, shown, written_rates
 from tenantfair.policy import placement, queue_overrides, queue_pauses
 from tenantfair.policy.boot import read_as_synchronized
 from tenantfair.policy.domain import Mode
 from tenantfair.policy.options import CONFIGURED, quota_in_force
 from tenantfair.tenants import TenantKey, tenant_text, validate_scope
+from tenantfair.utils.quantities import is_integer, shown, written_rates
 
 # The `count_limit` of the admin and of `tenantfair_inspect`.
 COUNT_LIMIT: Final = 500

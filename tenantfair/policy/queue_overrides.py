@@ -9,8 +9,8 @@ from typing import Any, Final, Literal, TypeVar
 from tenantfair.conf import get_settings
 from tenantfair.conf.values import SETTING
 from tenantfair.exceptions import InvalidOption
-from tenantfair.parsing.quantities import written_rates
 from tenantfair.policy.domain import get_default
+from tenantfair.utils.quantities import written_rates
 
 T = TypeVar("T")
 Name = Literal["queue_caps", "queue_rates"]

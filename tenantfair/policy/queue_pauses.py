@@ -12,7 +12,7 @@ from django.db.models import BooleanField, Func, Q, QuerySet
 from tenantfair.conf.queues import is_queue_name
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models.policy import HAS_LONG_PAUSE, LONG_HOLDS, Partition
-from tenantfair.parsing.quantities import shown
+from tenantfair.utils.quantities import shown
 
 Stored = Mapping[str, Mapping[str, Any]]
 

@@ -15,7 +15,6 @@ from tenantfair.conf.values import Settings
 from tenantfair.db import Database
 from tenantfair.exceptions import InvalidOption
 from tenantfair.models import Policy
-from tenantfair.parsing.quantities import shown
 from tenantfair.policy.domain import (
     OWN_TURNS,
     DefaultPolicy,
@@ -28,6 +27,7 @@ from tenantfair.policy.domain import (
 from tenantfair.policy.pause_ends import ACTOR
 from tenantfair.policy.tenants import UNCHANGED, Unchanged, later_end, pause_end
 from tenantfair.tenants import run_scope
+from tenantfair.utils.quantities import shown
 
 # `tenantfair_is_repeated_pause` knows this name.
 _TASK_ACTOR: Final = "a task"

@@ -23,7 +23,6 @@ from tenantfair.core import values
 from tenantfair.db import Database
 from tenantfair.exceptions import BatchNotFound, RunNotFound, WaitRefused, WaitTimeout
 from tenantfair.models import Partition, Run, WorkerStatus
-from tenantfair.processes.jitter import jittered
 from tenantfair.runs.attempts import progress
 from tenantfair.runs.batches.reading import BatchState
 from tenantfair.runs.batches.reading import read as read_batch
@@ -34,6 +33,7 @@ from tenantfair.runs.outcomes import UNSET
 from tenantfair.runs.reading.owners import Owner, scope_of
 from tenantfair.runs.states import AWAITED_EXPRESSION, IS_CLAIMED, STATE_EXPRESSION, Awaited, State
 from tenantfair.tenants import ALL_TENANTS, TENANTLESS_SCOPE, AllTenants, TenantKey, Tenantless
+from tenantfair.utils.jitter import jittered
 
 _FIRST_PAUSE: Final = 0.01
 _LONGEST_PAUSE: Final = 0.25

@@ -11,7 +11,7 @@ From top to bottom, each module imports only those below it:
     databases     which databases are ready, and when to stop claiming on all of them
     leases        the leases held on one database
     startup/      the checks of its options, and its part of the command's threads
-    pool          which task threads are free
+    thread_pool   which task threads are free
     connections/  the worker's own connections, and whether their database takes writes
     config, waiting
     system/       signals, exits, spawning and the watchdog

@@ -21,7 +21,7 @@ from typing import Final
 from tenantfair.claim.records import Call
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.pacing import LONGEST_WAIT_SECONDS
-from tenantfair.worker.pool import ThreadShare
+from tenantfair.worker.thread_pool import ThreadShare
 
 # A run of this length is not short, however slow the claims are.
 _LONGEST_SHORT_RUN: Final = 0.02

@@ -19,18 +19,18 @@ from tenantfair.exceptions import ConfigurationError, DatabasesUnavailable
 from tenantfair.models import Policy
 from tenantfair.policy.aside import Lane
 from tenantfair.policy.boot import settings_digest
-from tenantfair.processes.jitter import jittered
 from tenantfair.runs.attempts.isolating import suspect_orphans
 from tenantfair.runs.attempts.outages import spare_leases
+from tenantfair.utils.jitter import jittered
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.connections.own import WorkerConnections
 from tenantfair.worker.fleet import Fleet
-from tenantfair.worker.pool import ThreadPool, ThreadShare
 from tenantfair.worker.renewals import Renewals
 from tenantfair.worker.settings_sync import Limits
 from tenantfair.worker.startup import preflight
 from tenantfair.worker.system.reserve_board import ReserveBoard, ReserveState
 from tenantfair.worker.system.signals import StopRequests
+from tenantfair.worker.thread_pool import ThreadPool, ThreadShare
 from tenantfair.worker.waiting import Wakeup, backoff, is_logged
 
 # A worker that ends by itself waits this long for one of several databases that it cannot use.

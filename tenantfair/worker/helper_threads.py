@@ -13,9 +13,9 @@ from typing import Any, Final, TypeVar
 
 from django.db import connections
 
-from tenantfair.connections.own_connections import close_own_connections, connections_now, own_connections
 from tenantfair.db.deadlines import Deadline
 from tenantfair.periodic.ticker import fulfil
+from tenantfair.utils.own_connections import close_own_connections, connections_now, own_connections
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.connections.own import WorkerConnections
 

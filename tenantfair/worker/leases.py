@@ -21,9 +21,9 @@ from tenantfair.runs.attempts.isolating import Harm
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.connections.availability import Availability
 from tenantfair.worker.freezes import Freezes
-from tenantfair.worker.pool import ThreadShare
 from tenantfair.worker.system.lease_table import ABSENT, KNOWN_LOST, STARTS
 from tenantfair.worker.system.watchdog import Watchdog
+from tenantfair.worker.thread_pool import ThreadShare
 
 
 @dataclass(eq=False, kw_only=True, slots=True)

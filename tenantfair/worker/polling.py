@@ -18,7 +18,7 @@ import math
 from typing import Final, NamedTuple
 
 from tenantfair.db.wakeups import SPACING_SECONDS
-from tenantfair.processes.jitter import jittered
+from tenantfair.utils.jitter import jittered
 from tenantfair.worker.waiting import backoff
 
 # How long a worker leaves new work to each of the others.

@@ -6,7 +6,7 @@ import threading
 import time
 from typing import Final
 
-from tenantfair.processes.jitter import jittered
+from tenantfair.utils.jitter import jittered
 
 _FIRST_BACKOFF: Final = 0.05
 _LOGGED_FAILURES: Final = 10

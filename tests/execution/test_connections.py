@@ -10,7 +10,7 @@ from django.db import connection, connections
 
 from tenantfair.db.queries import cancel_queries
 from tests.execution.steps import one_slot
-from tests.execution.test_isolation import ALIAS, KEEPING, configure, sql  # noqa: F401
+from tests.execution.test_thread_state import ALIAS, KEEPING, configure, sql  # noqa: F401
 from tests.support.db.pgbouncer import PROGRAM, PgBouncer
 from tests.support.worker_parts import until
 

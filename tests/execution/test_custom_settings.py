@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 from django.db import connection
 
-from tenantfair.execution.sessions import reuse
+from tenantfair.execution.connections import reuse
 from tests.execution.test_idle_sessions import slot  # noqa: F401
-from tests.execution.test_isolation import POOL, configure, pid, sql  # noqa: F401
+from tests.execution.test_thread_state import POOL, configure, pid, sql  # noqa: F401
 
 READ = "current_setting('app.tenant', true)::int"
 READERS = {

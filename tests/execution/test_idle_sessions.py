@@ -11,9 +11,9 @@ from django.db import connections
 from django.db.backends.postgresql.base import DatabaseWrapper
 from psycopg.types.string import TextLoader
 
-from tenantfair.execution.sessions import reuse, store
+from tenantfair.execution.connections import reuse, store
 from tests.execution.steps import lease_for, one_slot
-from tests.execution.test_isolation import ALIAS, configure, pid, sql  # noqa: F401
+from tests.execution.test_thread_state import ALIAS, configure, pid, sql  # noqa: F401
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import until
 

@@ -10,9 +10,9 @@ import pytest
 from django.db import connection, connections
 
 from tenantfair.db import wakeups
-from tenantfair.execution.sessions import reuse
+from tenantfair.execution.connections import reuse
 from tests.execution.steps import one_slot
-from tests.execution.test_isolation import ALIAS, KEEPING, LEAVE_STATE, POOL, SESSION, configure, sql  # noqa: F401
+from tests.execution.test_thread_state import ALIAS, KEEPING, LEAVE_STATE, POOL, SESSION, configure, sql  # noqa: F401
 from tests.support.db.notifications import Ear
 from tests.support.db.pgbouncer import PROGRAM, PgBouncer
 from tests.support.db.rows import connect

@@ -17,8 +17,8 @@ from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.db import internals
 from tenantfair.exceptions import TaskTimeout
+from tenantfair.execution.connections import pools, waiting
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.sessions import pools, waiting
 from tenantfair.models import Run
 from tenantfair.runs import Retry
 from tenantfair.worker import Worker

@@ -5,7 +5,7 @@ from django.db import connection
 from psycopg.conninfo import make_conninfo
 from psycopg.sql import quote
 
-from tests.execution.test_isolation import KEEPING, configure, pid, slot, sql  # noqa: F401
+from tests.execution.test_thread_state import KEEPING, configure, pid, slot, sql  # noqa: F401
 
 
 @pytest.fixture(params=KEEPING)

@@ -8,12 +8,12 @@ from functools import partial
 import pytest
 from django.db import connections
 
-from tenantfair.execution.sessions import pools, store, task, waiting
+from tenantfair.execution.connections import pools, store, task, waiting
 from tenantfair.runs import Released, Retry
 from tests.execution.leftovers.rig import Attempts, wait
 from tests.execution.steps import async_step, step
-from tests.execution.test_isolation import ALIAS, KEEPING, configure, pid, sql  # noqa: F401
 from tests.execution.test_pools import _ensure_connection
+from tests.execution.test_thread_state import ALIAS, KEEPING, configure, pid, sql  # noqa: F401
 from tests.support.db.refusals import allow, refused_role  # noqa: F401
 from tests.support.worker_parts import until
 

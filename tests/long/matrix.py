@@ -49,7 +49,7 @@ SLICE = (
     "core/test_task_options.py",
     "execution/test_custom_settings.py",
     "execution/test_execute.py",
-    "execution/test_isolation.py",
+    "execution/test_thread_state.py",
     "execution/test_unresettable_sessions.py",
     "install/projects/test_django_tenants.py::test_the_backend_runs_each_task_in_the_schema_it_was_enqueued_in",
     "install/test_two_domains.py",
@@ -79,7 +79,7 @@ MIDDLE_SLICE = (
     *SHORT_SLICE,
     "execution/test_control.py",
     "execution/test_frames.py",
-    "execution/test_isolation.py",
+    "execution/test_thread_state.py",
     "execution/test_unresettable_sessions.py",
 )
 PYTEST_OPTIONS = ("-q", "--durations=10", "--strict-skips", "-n3", "--dist=loadfile", "-m", "not variant")

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tenantfair.management.values import duration, integer, size
-from tenantfair.parsing.quantities import DAY, HOUR, spell_duration
+from tenantfair.utils.quantities import DAY, HOUR, spell_duration
 
 read = duration(0, 1000 * DAY)
 

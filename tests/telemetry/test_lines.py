@@ -60,7 +60,7 @@ def test_each_run_that_ends_has_one_line_without_its_payloads(caplog, settings, 
 
 def test_a_retry_names_its_task_its_attempt_and_the_wait_that_is_stored(caplog, monkeypatch):
     shares = iter([0.15, 0.9])
-    monkeypatch.setattr("tenantfair.processes.jitter.source.random", lambda: next(shares))
+    monkeypatch.setattr("tenantfair.utils.jitter.source.random", lambda: next(shares))
 
     outcome = execute(claimed_lease(task_path=tasks.fail.module_path, args=[], failures=2, retry_limit=3))
 

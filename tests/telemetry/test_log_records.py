@@ -18,9 +18,9 @@ from tenantfair.compat import signals
 from tenantfair.core import errors
 from tenantfair.core.task_options import TaskOptions
 from tenantfair.execution import execute
+from tenantfair.execution.connections import waiting
+from tenantfair.execution.connections.turns import Turns
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.sessions import waiting
-from tenantfair.execution.sessions.turns import Turns
 from tenantfair.models import Run
 from tenantfair.runs.attempts import isolating
 from tenantfair.worker import Worker

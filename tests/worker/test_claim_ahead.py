@@ -13,8 +13,8 @@ from tenantfair.runs import Completed
 from tenantfair.worker import EXIT_DRAINED, Worker, pacing
 from tenantfair.worker.claim_ahead import ClaimAhead
 from tenantfair.worker.context import Activity
-from tenantfair.worker.pool import ThreadPool, ThreadShare
 from tenantfair.worker.services import completer
+from tenantfair.worker.thread_pool import ThreadPool, ThreadShare
 from tenantfair.worker.waiting import Wakeup
 from tests.certify.scene import certified
 from tests.support.db.threads import LONGEST_WAIT_SECONDS, in_django_thread

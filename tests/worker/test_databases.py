@@ -34,7 +34,7 @@ def connectable(east, django_db_blocker):  # noqa: F811
 def lasting_reservations(monkeypatch):
     """On a busy machine a claim could outlast its reservation, and its runs would be given back."""
     for bound in ("_SHORTEST_RESERVATION", "_LONGEST_RESERVATION"):
-        monkeypatch.setattr(f"tenantfair.worker.pool.{bound}", LONGEST_WAIT_SECONDS)
+        monkeypatch.setattr(f"tenantfair.worker.thread_pool.{bound}", LONGEST_WAIT_SECONDS)
 
 
 @task

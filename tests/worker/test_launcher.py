@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tenantfair.processes.process_table import wants_cpu
+from tenantfair.utils.process_table import wants_cpu
 from tenantfair.worker.task_processes import launcher
 from tests.support.worker_parts import until
 

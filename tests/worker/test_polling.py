@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from tenantfair.processes import jitter
+from tenantfair.utils import jitter
 from tenantfair.worker.polling import PollSchedule, Standing
 
 NOW = 100.0

@@ -12,7 +12,7 @@ from tenantfair import policy, runs
 from tenantfair.claim import claim_due
 from tenantfair.conf import get_settings
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.execution.sessions import pools
+from tenantfair.execution.connections import pools
 from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tenantfair.worker.startup import preflight

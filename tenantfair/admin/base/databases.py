@@ -35,10 +35,10 @@ from tenantfair.admin.base.forms import TenantField
 from tenantfair.admin.base.names import with_names
 from tenantfair.admin.base.terms import refuse_long_terms
 from tenantfair.conf import get_settings
-from tenantfair.core.context_variables import override
 from tenantfair.db.plans import index_scans_only
 from tenantfair.exceptions import UnknownDatabase
 from tenantfair.policy import placement
+from tenantfair.utils.context_variables import override
 
 T = TypeVar("T")
 M = TypeVar("M", bound=Model)

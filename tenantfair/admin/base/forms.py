@@ -19,10 +19,10 @@ from tenantfair.admin.base.theme import text_input
 from tenantfair.core.display import printable
 from tenantfair.core.values import MAX_DELAY
 from tenantfair.exceptions import InactiveEngine, InvalidOption, InvalidTenant, NotInitialized
-from tenantfair.parsing.quantities import parse_duration, parse_rate, read_seconds
 from tenantfair.policy.domain import require_scheduler
 from tenantfair.policy.options import CAP, UNLIMITED, UNLIMITED_TEXT
 from tenantfair.tenants import MAX_BYTES, validate_tenant
+from tenantfair.utils.quantities import parse_duration, parse_rate, read_seconds
 
 
 class WholeNumberField(forms.IntegerField):

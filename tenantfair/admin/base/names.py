@@ -23,9 +23,9 @@ from django.utils.translation import gettext as _
 from tenantfair.admin.base.tenant_rows import MOST_MATCHES, Name, TenantRows
 from tenantfair.conf import get_settings, tenant_model
 from tenantfair.core import display
-from tenantfair.core.context_variables import override
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.runs.reading.searching import SHORT_ID_DIGITS
+from tenantfair.utils.context_variables import override
 
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.IGNORECASE)
 # No text from the database has this character.

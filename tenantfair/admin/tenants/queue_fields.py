@@ -19,9 +19,9 @@ from tenantfair.admin.tenants.listing import inspection_of
 from tenantfair.conf.values import MAX_CAP
 from tenantfair.core.display import printable
 from tenantfair.models import Partition
-from tenantfair.parsing.quantities import MAX_BURST
 from tenantfair.policy import queue_overrides
 from tenantfair.policy.options import options_of
+from tenantfair.utils.quantities import MAX_BURST
 
 # The parts that a tenant can override in a queue, each with its option.
 _PARTS: Final[dict[str, queue_overrides.Name]] = {

@@ -14,7 +14,7 @@ from tenantfair.conf import get_settings
 from tenantfair.conf.values import SETTING
 from tenantfair.contrib.celery.queues import known_queue, known_route
 from tenantfair.core.task_paths import UnknownTask, require_allowed_module
-from tenantfair.parsing.quantities import parse_rate
+from tenantfair.utils.quantities import parse_rate
 
 
 def too_fast(app: Celery, tasks: Iterable[Task], queues: Sequence[str] | None = None) -> list[Task]:

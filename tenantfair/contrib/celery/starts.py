@@ -19,14 +19,14 @@ from django.db import InterfaceError, OperationalError, connections
 
 from tenantfair import runs
 from tenantfair.claim.records import Lease
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.db import Database
 from tenantfair.db.other_connections import on_other_connections
 from tenantfair.exceptions import StaleClaim
 from tenantfair.execution import RunContext
+from tenantfair.execution.connections import task as sessions
 from tenantfair.execution.context import AttemptEnded
-from tenantfair.execution.sessions import task as sessions
 from tenantfair.sql import statement
+from tenantfair.utils.own_connections import own_connections
 
 logger = logging.getLogger("tenantfair.execution")
 

@@ -15,19 +15,19 @@ from kombu import serialization
 from kombu.transport import virtual
 
 from tenantfair import databases, schema
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.contrib.celery import beat, control, current, inspection, options
 from tenantfair.contrib.celery.exceptions import BrokerBacklogFull, BrokerUnavailable, NotSupported
 from tenantfair.contrib.celery.messages import Message
 from tenantfair.contrib.celery.publishing import publish
-from tenantfair.core.context_variables import override
 from tenantfair.db import sqlstates
 from tenantfair.db.other_connections import on_other_connections, pooled_aliases
 from tenantfair.exceptions import BacklogFull
-from tenantfair.execution.isolation import has_running_loop
+from tenantfair.execution.connections.transactions import close_broken
 from tenantfair.execution.leftovers.schemas import for_job
-from tenantfair.execution.sessions.transactions import close_broken
-from tenantfair.processes.jitter import jittered
+from tenantfair.execution.thread_state import has_running_loop
+from tenantfair.utils.context_variables import override
+from tenantfair.utils.jitter import jittered
+from tenantfair.utils.own_connections import own_connections
 
 T = TypeVar("T")
 

@@ -28,11 +28,11 @@ from django.db.utils import ConnectionHandler
 
 from tenantfair.db import content_types
 from tenantfair.db.tenant_schemas import followed_by_loops, tenant_connection
+from tenantfair.execution.connections.task import running
 from tenantfair.execution.leftovers import owners, processes, schemas, threads
 from tenantfair.execution.leftovers.owners import Helper, Owner
-from tenantfair.execution.sessions.task import running
-from tenantfair.processes import process_table
 from tenantfair.runs.attempts.progress import current_meter, with_current_meter
+from tenantfair.utils import process_table
 
 # The position of `env` among the arguments of `Popen`.
 _ENV_POSITION: Final = 10

@@ -23,8 +23,8 @@ from tenantfair.execution.control import CallControl
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
 from tenantfair.execution.locations import of_thread
-from tenantfair.processes import process_table
-from tenantfair.processes.process_table import Table
+from tenantfair.utils import process_table
+from tenantfair.utils.process_table import Table
 
 Handle = subprocess.Popen[Any] | BaseProcess
 _WAITS: Final = ("Popen.wait", "Popen.communicate")

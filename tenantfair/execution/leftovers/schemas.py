@@ -15,7 +15,7 @@ from tenantfair.db.tenant_schemas import (
     with_current_schema,
     without_schema,
 )
-from tenantfair.execution.isolation import has_running_loop
+from tenantfair.execution.thread_state import has_running_loop
 from tenantfair.runs.attempts.progress import has_attempt_ended
 from tenantfair.tenants import run_scope
 

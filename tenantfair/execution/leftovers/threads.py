@@ -15,14 +15,14 @@ from typing import Any, Final
 import psycopg
 from django.db import Error, connections
 
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.db.deadlines import shut_down
 from tenantfair.db.other_connections import pooled_aliases
 from tenantfair.db.queries import cancel_queries
 from tenantfair.db.wrapper import Wrapper
+from tenantfair.execution.connections.transactions import log_left_open
 from tenantfair.execution.leftovers import owners
 from tenantfair.execution.leftovers.owners import Helper, Owner
-from tenantfair.execution.sessions.transactions import log_left_open
+from tenantfair.utils.own_connections import own_connections
 
 _SWEEP_SECONDS: Final = 0.25
 # How long a thread that has outlived its attempt may keep a connection without using it.

@@ -25,7 +25,7 @@ from tenantfair.management.base import (
 )
 from tenantfair.management.output import as_json, as_table
 from tenantfair.management.values import duration, integer
-from tenantfair.parsing.quantities import HOUR
+from tenantfair.utils.quantities import HOUR
 from tenantfair.worker.system.signals import StopRequests
 
 # For a recording that proves nothing, which must not look like a passed certificate.

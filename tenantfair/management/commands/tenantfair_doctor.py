@@ -13,7 +13,7 @@ from tenantfair.core.display import printable
 from tenantfair.doctor import Change, Limits, Report, Severity
 from tenantfair.management.base import EXIT_CONFIG, Answer, DomainCommand, add_common_arguments
 from tenantfair.management.values import duration
-from tenantfair.parsing.quantities import DAY
+from tenantfair.utils.quantities import DAY
 
 seconds: Final = duration(0, 365 * DAY)
 

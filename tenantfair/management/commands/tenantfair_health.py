@@ -21,7 +21,7 @@ from tenantfair.management.output import as_table
 from tenantfair.management.values import duration
 from tenantfair.monitoring import Problem, Thresholds, Totals, Wait, findings
 from tenantfair.monitoring.findings.records import DURATIONS, KINDS, RECENT_MINUTES
-from tenantfair.parsing.quantities import DAY, HOUR
+from tenantfair.utils.quantities import DAY, HOUR
 
 _seconds: Final = duration(0, 365 * DAY)
 

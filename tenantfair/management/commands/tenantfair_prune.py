@@ -19,8 +19,8 @@ from tenantfair.management.base import (
     parse_option,
 )
 from tenantfair.management.values import age, integer
-from tenantfair.parsing.quantities import spell_duration
 from tenantfair.runs.upkeep.pruning import cutoff
+from tenantfair.utils.quantities import spell_duration
 
 positive: Final = integer(1)
 

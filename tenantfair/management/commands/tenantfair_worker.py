@@ -14,7 +14,7 @@ from tenantfair.conf.values import Pool
 from tenantfair.exceptions import InactiveEngine
 from tenantfair.management.base import EXIT_CONFIG, EXIT_USAGE, command_error, exit_codes, require_alias
 from tenantfair.management.values import duration, integer, size
-from tenantfair.parsing.quantities import DAY, HOUR
+from tenantfair.utils.quantities import DAY, HOUR
 from tenantfair.worker import EXIT_DRAINED, EXIT_FORCED
 from tenantfair.worker.startup import preflight
 from tenantfair.worker.supervision.roles import Roles

@@ -10,7 +10,7 @@ from django.utils import translation
 
 from tenantfair.conf import get_settings
 from tenantfair.db import Database
-from tenantfair.execution.sessions import pools
+from tenantfair.execution.connections import pools
 from tenantfair.models import WorkerStatus
 from tenantfair.monitoring.figures import Figures
 from tenantfair.monitoring.findings.records import Problem, Thresholds

@@ -12,7 +12,7 @@ from tenantfair.core.reasons import WaitsFor
 from tenantfair.exceptions import InvalidOption, InvalidRun
 from tenantfair.monitoring.loads import Wait
 from tenantfair.monitoring.origins import Origin
-from tenantfair.parsing.quantities import shown
+from tenantfair.utils.quantities import shown
 
 # The service fails. The gravest come first.
 ProblemKind = Literal[

@@ -21,7 +21,6 @@ from tenantfair.core.values import stored_key
 from tenantfair.db import Database, plans
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Run
-from tenantfair.parsing.quantities import shown
 from tenantfair.policy import placement
 from tenantfair.runs.states import (
     CANCEL,
@@ -38,6 +37,7 @@ from tenantfair.runs.states import (
     task_paths_in_states,
 )
 from tenantfair.tenants import TENANTLESS, TENANTLESS_SCOPE, validate_tenant
+from tenantfair.utils.quantities import shown
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,13 +20,13 @@ from django.utils.functional import Promise
 
 from tenantfair import frameworks
 from tenantfair.claim.records import Lease
-from tenantfair.core.context_variables import override
 from tenantfair.core.errors import safe_error_text
 from tenantfair.db import Database, sqlstates
 from tenantfair.exceptions import InvalidRun
 from tenantfair.models import Progress
-from tenantfair.parsing.quantities import shown
 from tenantfair.runs.outcomes import Outcome
+from tenantfair.utils.context_variables import override
+from tenantfair.utils.quantities import shown
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -19,10 +19,10 @@ from uuid import UUID
 
 from tenantfair import databases, metrics
 from tenantfair.conf import get_settings
-from tenantfair.core.context_variables import override
 from tenantfair.db import Database
 from tenantfair.exceptions import BacklogFull, RunExists
 from tenantfair.runs.new import Columns
+from tenantfair.utils.context_variables import override
 
 _is_exempt: Final = ContextVar("tenantfair_is_exempt_from_quota", default=False)
 _has_margin: Final = ContextVar("tenantfair_has_margin_above_quota", default=False)

@@ -12,10 +12,10 @@ from uuid import UUID
 
 from django.db import transaction
 
-from tenantfair.connections.commit_callbacks import Unbound
 from tenantfair.models import Run
 from tenantfair.runs.notifying import hooks
 from tenantfair.signals import runs_cancelled
+from tenantfair.utils.commit_callbacks import Unbound
 
 # Calls a function that runs the project's receivers. A worker's own threads pass it on to another thread.
 caller: Final[ContextVar[Callable[[Callable[[], object]], object]]] = ContextVar(

@@ -12,10 +12,10 @@ from concurrent.futures import Executor, Future
 from functools import partial
 from typing import Any
 
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.execution import leftovers
-from tenantfair.execution.isolation import ThreadLocalWatch
-from tenantfair.execution.sessions.sharing import SharingSessions
+from tenantfair.execution.connections.sharing import SharingSessions
+from tenantfair.execution.thread_state import ThreadLocalWatch
+from tenantfair.utils.own_connections import own_connections
 from tenantfair.worker.config import WorkerConfig
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.loop.spares import Spares

@@ -8,10 +8,10 @@ from contextvars import Context
 from dataclasses import dataclass, field
 from typing import Any
 
-from tenantfair.execution.isolation import SharedCaches
-from tenantfair.execution.sessions.sharing import SharingSessions
-from tenantfair.execution.sessions.store import IdleSessions
-from tenantfair.execution.sessions.turns import Turns
+from tenantfair.execution.connections.sharing import SharingSessions
+from tenantfair.execution.connections.store import IdleSessions
+from tenantfair.execution.connections.turns import Turns
+from tenantfair.execution.thread_state import SharedCaches
 from tenantfair.worker.leases import HeldLease
 
 

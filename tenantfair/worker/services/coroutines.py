@@ -9,12 +9,12 @@ from collections.abc import Callable
 from asgiref.sync import iscoroutinefunction
 
 from tenantfair.claim.records import Lease
-from tenantfair.connections.own_connections import close_own_connections
 from tenantfair.core.task_paths import UnknownTask, find_task
+from tenantfair.execution.connections import pools
+from tenantfair.execution.connections.store import IdleSessions
 from tenantfair.execution.interrupting import in_thread
-from tenantfair.execution.sessions import pools
-from tenantfair.execution.sessions.store import IdleSessions
 from tenantfair.runs.notifying.log_facts import run_facts
+from tenantfair.utils.own_connections import close_own_connections
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.loop.host import Host

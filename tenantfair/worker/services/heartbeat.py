@@ -20,9 +20,9 @@ from uuid import UUID
 from django.db import Error
 
 from tenantfair import claim, metrics
-from tenantfair.processes.jitter import jittered
 from tenantfair.runs.attempts.leases import extend
 from tenantfair.runs.successors import places
+from tenantfair.utils.jitter import jittered
 from tenantfair.worker import lost_leases
 from tenantfair.worker.connections.availability import HEARTBEAT
 from tenantfair.worker.context import Context

@@ -27,8 +27,8 @@ from psycopg import sql
 
 from tenantfair import metrics
 from tenantfair.db import dedicated
-from tenantfair.processes.jitter import jittered
 from tenantfair.sql import statement
+from tenantfair.utils.jitter import jittered
 from tenantfair.worker.context import Context
 from tenantfair.worker.services.base import Service
 from tenantfair.worker.waiting import backoff

@@ -19,7 +19,7 @@ from tenantfair.db import Database, internals
 from tenantfair.db.other_connections import pooled_aliases
 from tenantfair.db.tenant_schemas import version_problem
 from tenantfair.exceptions import ConfigurationError
-from tenantfair.execution.sessions import pools
+from tenantfair.execution.connections import pools
 from tenantfair.monitoring.findings.connections import WorkerSize, shortage
 from tenantfair.worker.config import WorkerConfig, worker_log
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tenantfair.processes import process_table
+from tenantfair.utils import process_table
 from tenantfair.worker.system.lease_table import FROZEN_SECONDS
 
 # One check counts for no more than this: if the whole machine has stood still, the worker is not frozen.

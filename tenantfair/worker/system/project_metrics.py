@@ -16,11 +16,11 @@ from prometheus_client.core import Metric
 from prometheus_client.multiprocess import MultiProcessCollector
 from prometheus_client.registry import Collector
 
-from tenantfair.connections.own_connections import close_own_connections
 from tenantfair.exceptions import ConfigurationError
 from tenantfair.metrics.readings import Readings
 from tenantfair.monitoring.prometheus import DomainCollector, gauges_left_out
 from tenantfair.telemetry.logs import EventLog
+from tenantfair.utils.own_connections import close_own_connections
 from tenantfair.worker.system.metrics_server import (
     EVERYTHING,
     OUR_PREFIX,

@@ -14,7 +14,7 @@ from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Any, Final, NamedTuple
 
-from tenantfair.processes.process_kinds import VARIABLE, Kind
+from tenantfair.utils.process_kinds import VARIABLE, Kind
 
 LOADED_BESIDE: Final = (
     "It loads the project beside the worker. If the project opens a port or takes a lock while it loads, skip"

@@ -18,9 +18,9 @@ from contextlib import suppress
 from typing import Any
 
 from tenantfair.claim.records import Lease
-from tenantfair.processes import process_table
 from tenantfair.sql import load
 from tenantfair.telemetry.logs import EventLog
+from tenantfair.utils import process_table
 from tenantfair.worker.system import watchdog_process
 from tenantfair.worker.system.commands import without_project
 from tenantfair.worker.system.lease_table import ALIVE_AT, RENEWED_AT, LeaseTable

@@ -94,7 +94,7 @@ class _Watch:
                 self._check_freeze()
             self._renew_if_silent()
         if rows := self._table.rows():
-            from tenantfair.processes import process_table
+            from tenantfair.utils import process_table
 
             # The worker has died, and may have no supervisor to clean up.
             process_table.kill_led_by({row.group for row in rows if row.group})
@@ -107,7 +107,7 @@ class _Watch:
         if now - self._table[RENEWED_AT] <= _SILENCE * interval:
             self._used = None
         elif now >= self._due and (rows := self._table.rows()):
-            from tenantfair.processes.process_table import cpu_time
+            from tenantfair.utils.process_table import cpu_time
 
             before, self._used = self._used, cpu_time(self._worker)
             if before not in (None, self._used):
@@ -125,7 +125,7 @@ class _Watch:
             time.sleep(_CHECK_SECONDS / 5)
 
     def _has_supervisor(self) -> bool:
-        from tenantfair.processes.process_table import read
+        from tenantfair.utils.process_table import read
 
         return read(self._given["supervisor"]) is not None
 

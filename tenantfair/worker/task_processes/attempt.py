@@ -17,10 +17,10 @@ from tenantfair import metrics
 from tenantfair.execution.control import timeout_error
 from tenantfair.execution.execute import fail_attempt
 from tenantfair.metrics import store
-from tenantfair.processes import process_table
 from tenantfair.runs import Crashed, Outcome, Released
 from tenantfair.runs.attempts.progress import Report
 from tenantfair.runs.notifying.log_facts import run_facts
+from tenantfair.utils import process_table
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
 from tenantfair.worker.system.signals import describe_exit

@@ -20,11 +20,11 @@ from tenantfair.tenants import run_tenant
 from tenantfair.worker.config import WorkerConfig, worker_log
 from tenantfair.worker.context import Context
 from tenantfair.worker.leases import HeldLease
-from tenantfair.worker.pool import ThreadPool
 from tenantfair.worker.task_processes.attempt import ProcessAttempt
 from tenantfair.worker.task_processes.launcher import Launcher
 from tenantfair.worker.task_processes.messages import Declined, Setup
 from tenantfair.worker.task_processes.pool import SHARED, SINGLE_USE, ProcessPool
+from tenantfair.worker.thread_pool import ThreadPool
 
 # A run is shielded from this start on, if the worker of the one before has died.
 _SHIELDED_START: Final = 3

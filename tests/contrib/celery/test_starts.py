@@ -17,9 +17,9 @@ from tenantfair.backend import TenantFairBackend
 from tenantfair.contrib.celery import starts
 from tenantfair.exceptions import TaskTimeout
 from tenantfair.execution import AttemptEnded, execute
+from tenantfair.execution.connections import reuse
+from tenantfair.execution.connections.task import TaskSessions
 from tenantfair.execution.execute import fail_attempt
-from tenantfair.execution.sessions import reuse
-from tenantfair.execution.sessions.task import TaskSessions
 from tenantfair.models import Run
 from tenantfair.testing import drain
 from tenantfair.worker import Worker

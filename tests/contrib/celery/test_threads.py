@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from tenantfair.execution.isolation import ThreadLocalWatch
+from tenantfair.execution.thread_state import ThreadLocalWatch
 from tenantfair.tenants import tenant
 from tenantfair.worker import Worker
 from tests.contrib.celery.project import app, calls

@@ -16,7 +16,7 @@ from tenantfair import runs
 from tenantfair.backend import task_options
 from tenantfair.compat import task
 from tenantfair.execution.leftovers import attempts as ending
-from tenantfair.processes.process_table import read
+from tenantfair.utils.process_table import read
 from tenantfair.worker import Worker
 from tenantfair.worker.services import timeouts
 from tests.execution.leftovers.rig import wait

@@ -18,8 +18,8 @@ from unittest.mock import Mock
 import pytest
 
 from tenantfair.execution.leftovers import processes
-from tenantfair.processes import process_table
 from tenantfair.runs import Retry
+from tenantfair.utils import process_table
 from tests.execution.leftovers.rig import wait
 from tests.execution.steps import async_step, step
 from tests.support.worker_parts import until

@@ -12,7 +12,7 @@ from django.db import Error, connections, transaction
 
 from tenantfair.execution.leftovers import threads
 from tests.execution.leftovers.rig import wait
-from tests.execution.test_isolation import ALIAS, configure, pid, sql  # noqa: F401
+from tests.execution.test_thread_state import ALIAS, configure, pid, sql  # noqa: F401
 from tests.support.db.threads import LONGEST_WAIT_SECONDS
 from tests.support.worker_parts import until
 

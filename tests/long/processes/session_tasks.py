@@ -4,7 +4,7 @@ from celery import Celery
 from django.db import connection
 
 from tenantfair.compat import task
-from tenantfair.execution.sessions import store
+from tenantfair.execution.connections import store
 from tests.long.processes import ledger
 
 app = Celery("sessions", broker="tenantfair://", set_as_current=False)

@@ -233,7 +233,7 @@ def test_abandoning_gives_the_attempt_back_and_clears_the_place() -> None:
 
 
 def test_abandoning_backs_off_from_1_s_to_an_hour_and_never_poisons(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tenantfair.processes.jitter.source.random", lambda: 0)
+    monkeypatch.setattr("tenantfair.utils.jitter.source.random", lambda: 0)
     policy_in_force(max_attempts=1)
     run_id = runs.enqueue(add, tenant_id="acme")
     delays = []
@@ -266,7 +266,7 @@ def test_back_off_is_jittered_and_bounded(times: int) -> None:
 
 
 def test_a_run_gets_ten_tries_within_seconds_and_its_last_after_one_to_two_hours(monkeypatch):
-    monkeypatch.setattr("tenantfair.processes.jitter.source.random", lambda: 0)
+    monkeypatch.setattr("tenantfair.utils.jitter.source.random", lambda: 0)
     longest = [outcomes.abandon_backoff(times).total_seconds() for times in range(MOST_MISFITS)]
 
     assert sum(longest[:9]) < 20

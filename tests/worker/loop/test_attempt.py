@@ -269,7 +269,7 @@ def test_receivers_may_query_and_what_they_set_reaches_the_task():
 
 def test_a_receiver_that_keeps_nothing_in_its_thread_does_not_keep_the_thread(monkeypatch):
     # Python before 3.13 cannot tell.
-    monkeypatch.setattr("tenantfair.execution.isolation.ThreadLocalWatch.is_clean", lambda _: True)
+    monkeypatch.setattr("tenantfair.execution.thread_state.ThreadLocalWatch.is_clean", lambda _: True)
     ids, started = [enqueue(tasks.meet, 5, "de") for _ in range(5)], []
 
     with receiving(signals.task_started, lambda **_: started.append(threading.current_thread().name)):

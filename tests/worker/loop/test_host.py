@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from tenantfair import runs
-from tenantfair.execution.sessions.turns import Turns
+from tenantfair.execution.connections.turns import Turns
 from tenantfair.runs import Completed, Released
 from tenantfair.worker import Worker
 from tenantfair.worker.loop.host import Host

@@ -11,7 +11,7 @@ from django.db.backends.signals import connection_created
 
 from tenantfair import runs
 from tenantfair.compat import task
-from tenantfair.execution.sessions import pools, waiting
+from tenantfair.execution.connections import pools, waiting
 from tenantfair.models import Run
 from tenantfair.worker import Worker
 from tests.support.worker_parts import GATES, running, until

@@ -6,7 +6,7 @@ import pytest
 
 from tenantfair import claim
 from tenantfair.models import Policy
-from tenantfair.processes import jitter
+from tenantfair.utils import jitter
 from tenantfair.worker import polling, waiting
 from tenantfair.worker.services import dispatcher
 from tests.support.factories import policy_in_force, run_in

@@ -3,7 +3,7 @@
 import pytest
 
 from tenantfair import policy, runs
-from tenantfair.execution.sessions import pools
+from tenantfair.execution.connections import pools
 from tenantfair.worker import Worker
 from tenantfair.worker.config import Position
 from tenantfair.worker.system.shared_files import open_shared_file

@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from tenantfair.processes import process_table
+from tenantfair.utils import process_table
 from tenantfair.worker.supervision.silence import Silence
 
 

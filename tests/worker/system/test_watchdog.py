@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tenantfair.models import Run
-from tenantfair.processes.process_table import cpu_time
+from tenantfair.utils.process_table import cpu_time
 from tenantfair.worker.connections.own import WorkerConnections
 from tenantfair.worker.system.watchdog import Watchdog
 from tests.support.factories import LONG_AGO, claimed_lease, policy_in_force

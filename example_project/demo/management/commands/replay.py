@@ -16,7 +16,7 @@ from example_project.demo.replay.waits import by_work, ideal_fifo
 from example_project.devserver.processes import ChildFailed, Stopped, stoppable
 from tenantfair.conf.values import MAX_CAP
 from tenantfair.management.values import duration, integer
-from tenantfair.parsing.quantities import DAY, MINUTE
+from tenantfair.utils.quantities import DAY, MINUTE
 
 # At a much higher rate, the worker's overhead would cause most of the waiting.
 _JOBS_A_SECOND = 60

@@ -83,31 +83,31 @@ MUTANTS = (
         "isolate-session",
         "A task gets a database session in the state of a new one.",
         PythonFunction(
-            "tenantfair.execution.sessions.reuse._reset",
+            "tenantfair.execution.connections.reuse._reset",
             "_send(session, _reset_command(origin.time_zone))",
             "pass",
         ),
-        "execution/test_isolation.py::TestConnections::test_a_session_is_in_the_state_of_a_new_one[sync-globex-for ever]",
+        "execution/test_thread_state.py::TestConnections::test_a_session_is_in_the_state_of_a_new_one[sync-globex-for ever]",
     ),
     Mutant(
         "isolate-transaction",
         "A task that leaves a transaction open has failed.",
         PythonFunction(
-            "tenantfair.execution.sessions.transactions.OpenTransactions.roll_back_new",
+            "tenantfair.execution.connections.transactions.OpenTransactions.roll_back_new",
             "return lost",
             "return []",
         ),
-        "execution/test_isolation.py::TestConnections::test_a_transaction_left_open_is_a_failed_attempt_that_says_why[sync-atomic-never]",
+        "execution/test_thread_state.py::TestConnections::test_a_transaction_left_open_is_a_failed_attempt_that_says_why[sync-atomic-never]",
     ),
     Mutant(
         "isolate-thread",
         "A thread that holds one tenant's thread-locals serves no other tenant.",
         PythonFunction(
-            "tenantfair.execution.isolation.ThreadLocalWatch.is_clean",
+            "tenantfair.execution.thread_state.ThreadLocalWatch.is_clean",
             "self._sentinel is not None and self._usage() == self._clean",
             "True",
         ),
-        "execution/test_isolation.py::TestThreads::test_thread_locals_do_not_cross_tenants",
+        "execution/test_thread_state.py::TestThreads::test_thread_locals_do_not_cross_tenants",
     ),
     Mutant(
         "isolate-tenant",
@@ -173,21 +173,23 @@ MUTANTS = (
         "threads-in-turn",
         "Freed threads go to the database that has waited longest.",
         PythonFunction(
-            "tenantfair.worker.pool.ThreadPool._serve_line", "self._line.popleft()", "self._line.pop()"
+            "tenantfair.worker.thread_pool.ThreadPool._serve_line", "self._line.popleft()", "self._line.pop()"
         ),
-        "worker/test_pool.py::test_busy_databases_get_equal_starts_whichever_asks_first[1]",
+        "worker/test_thread_pool.py::test_busy_databases_get_equal_starts_whichever_asks_first[1]",
     ),
     Mutant(
         "threads-lapse",
         "A claim that hangs keeps no thread from other databases.",
-        PythonFunction("tenantfair.worker.pool.ThreadShare.reserve", "pool._drop_lapsed()", "pass"),
-        "worker/test_pool.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
+        PythonFunction("tenantfair.worker.thread_pool.ThreadShare.reserve", "pool._drop_lapsed()", "pass"),
+        "worker/test_thread_pool.py::test_a_claim_that_hangs_loses_its_threads_and_its_late_grant_gets_only_free_ones",
     ),
     Mutant(
         "threads-late-grant",
         "A late grant starts no more tasks than there are free threads.",
-        PythonFunction("tenantfair.worker.pool.ThreadShare.take", "min(count, pool._unreserved())", "count"),
-        "worker/test_pool.py::test_a_late_grant_for_the_reserve_gets_only_free_threads",
+        PythonFunction(
+            "tenantfair.worker.thread_pool.ThreadShare.take", "min(count, pool._unreserved())", "count"
+        ),
+        "worker/test_thread_pool.py::test_a_late_grant_for_the_reserve_gets_only_free_threads",
     ),
     Mutant(
         "ahead-overdue",
@@ -209,7 +211,9 @@ MUTANTS = (
         "refusals-awaited",
         "A task that a full server refuses waits, and repeats nothing.",
         PythonFunction(
-            "tenantfair.execution.sessions.waiting.until_connected", "not sqlstates.is_refusal(error)", "True"
+            "tenantfair.execution.connections.waiting.until_connected",
+            "not sqlstates.is_refusal(error)",
+            "True",
         ),
         "execution/test_waiting.py::test_a_cancel_or_the_end_of_a_drain_stops_it[False-while busy]",
     ),
@@ -217,7 +221,7 @@ MUTANTS = (
         "waiting-target",
         "A task that waits for a connection does not get the database that another has chosen meanwhile.",
         PythonFunction(
-            "tenantfair.execution.sessions.task.TaskSessions._wait_for",
+            "tenantfair.execution.connections.task.TaskSessions._wait_for",
             "reuse.target_of(connection) != target",
             "False",
         ),
@@ -232,20 +236,20 @@ MUTANTS = (
     Mutant(
         "reserve-late-loans",
         "Loans that arrive after their reservation has lapsed leave the reserve free.",
-        PythonFunction("tenantfair.worker.pool.ThreadShare.take", "not mine", "False"),
-        "worker/test_pool.py::test_late_loans_get_no_thread_of_the_reserve",
+        PythonFunction("tenantfair.worker.thread_pool.ThreadShare.take", "not mine", "False"),
+        "worker/test_thread_pool.py::test_late_loans_get_no_thread_of_the_reserve",
     ),
     Mutant(
         "reserve-ahead",
         "A lease that was claimed ahead gets no thread of the reserve.",
-        PythonFunction("tenantfair.worker.pool.ThreadShare.take", "if is_ahead or", "if"),
+        PythonFunction("tenantfair.worker.thread_pool.ThreadShare.take", "if is_ahead or", "if"),
         "worker/test_claim_ahead.py::TestWorker::test_no_waiting_lease_gets_a_thread_of_the_reserve",
     ),
     Mutant(
         "reserve-line",
         "A database that the reserve holds back competes for the next thread that may be lent.",
-        PythonFunction("tenantfair.worker.pool.ThreadShare.release", "self.wants_loan", "False"),
-        "worker/test_pool.py::test_borrowers_on_two_databases_divide_the_threads_beyond_the_reserve",
+        PythonFunction("tenantfair.worker.thread_pool.ThreadShare.release", "self.wants_loan", "False"),
+        "worker/test_thread_pool.py::test_borrowers_on_two_databases_divide_the_threads_beyond_the_reserve",
     ),
     Mutant(
         "hesitation-bound",

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import psutil
 import pytest
 
-from tenantfair.processes import process_table
+from tenantfair.utils import process_table
 
 start = partial(subprocess.Popen, ["cat"], stdin=subprocess.PIPE, process_group=0)
 

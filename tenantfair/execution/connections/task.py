@@ -16,19 +16,19 @@ from django.db import DEFAULT_DB_ALIAS, Error, connections
 
 from tenantfair.claim.records import Lease
 from tenantfair.conf import get_settings
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.db.deadlines import shut_down
 from tenantfair.db.queries import cancel_queries, is_busy
 from tenantfair.db.transactions import in_transaction
 from tenantfair.db.wrapper import Wrapper
+from tenantfair.execution.connections import pools, reuse, waiting
+from tenantfair.execution.connections.store import IdleSessions
+from tenantfair.execution.connections.transactions import log_left_open
+from tenantfair.execution.connections.turns import Turn, Turns
 from tenantfair.execution.control import CallControl
-from tenantfair.execution.isolation import has_running_loop
-from tenantfair.execution.sessions import pools, reuse, waiting
-from tenantfair.execution.sessions.store import IdleSessions
-from tenantfair.execution.sessions.transactions import log_left_open
-from tenantfair.execution.sessions.turns import Turn, Turns
-from tenantfair.processes.jitter import jittered
+from tenantfair.execution.thread_state import has_running_loop
 from tenantfair.telemetry.logs import log_safely
+from tenantfair.utils.jitter import jittered
+from tenantfair.utils.own_connections import own_connections
 
 logger = logging.getLogger("tenantfair.worker")
 

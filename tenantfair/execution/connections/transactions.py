@@ -9,12 +9,12 @@ import psycopg
 from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.db import Database
 from tenantfair.db.queries import cancel_queries, is_busy
 from tenantfair.db.transactions import in_transaction
 from tenantfair.exceptions import TransactionLeftOpen
 from tenantfair.telemetry.logs import EventLog
+from tenantfair.utils.own_connections import own_connections
 
 log = EventLog(logging.getLogger("tenantfair.worker"))
 

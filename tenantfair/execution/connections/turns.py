@@ -16,8 +16,8 @@ from typing import Final
 import psycopg
 
 from tenantfair.claim.records import Lease
+from tenantfair.execution.connections import waiting
 from tenantfair.execution.control import CallControl, TaskInterrupted
-from tenantfair.execution.sessions import waiting
 
 # A turn is not recalled before this age, so that a few queries in a row use one session.
 _SHORTEST_TURN: Final = 0.02

@@ -1,6 +1,6 @@
 """The state of a task thread that outlives a task: its cache backends and its thread-locals.
 
-`execution.sessions` resets the database connections, and `execute()` the context variables.
+`execution.connections` resets the database connections, and `execute()` the context variables.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from contextlib import suppress
 from django.core.cache import BaseCache, caches
 
 from tenantfair import frameworks
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.telemetry.logs import log_safely
+from tenantfair.utils.own_connections import own_connections
 
 logger = logging.getLogger("tenantfair.execution")
 

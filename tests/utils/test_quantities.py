@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tenantfair.exceptions import InvalidOption
-from tenantfair.parsing.quantities import DAY, MAX_COUNT, parse_rate, read_seconds
+from tenantfair.utils.quantities import DAY, MAX_COUNT, parse_rate, read_seconds
 
 MICROS = {"s": 10**6, "m": 60 * 10**6, "h": 3600 * 10**6, "d": 86_400 * 10**6}
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from difflib import get_close_matches
 from typing import Final
 
-from tenantfair.parsing.quantities import shown
+from tenantfair.utils.quantities import shown
 
 _LONGEST_LIST: Final = 12
 

@@ -11,10 +11,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from tenantfair.connections.own_connections import own_connections
 from tenantfair.db.wrapper import Wrapper
-from tenantfair.execution.sessions.task import TaskSessions
-from tenantfair.execution.sessions.turns import Turn
+from tenantfair.execution.connections.task import TaskSessions
+from tenantfair.execution.connections.turns import Turn
+from tenantfair.utils.own_connections import own_connections
 
 
 class SharingSessions(TaskSessions):

@@ -21,7 +21,7 @@ from django_multitenant.utils import get_current_tenant, set_current_tenant
 from tenantfair.backend import TenantFairBackend
 from tenantfair.compat import signals
 from tenantfair.execution import AttemptEnded, execute
-from tenantfair.execution.sessions.task import TaskSessions
+from tenantfair.execution.connections.task import TaskSessions
 from tenantfair.models import Run
 from tenantfair.runs import Released, Retry, Yielded
 from tenantfair.tenants import current_tenant
@@ -259,7 +259,7 @@ class TestPersistence:
         configure(CONN_MAX_AGE=600)
         ages = [slot.run(lambda: [pid(), connections[ALIAS].close_at]) for _ in range(2)]
         later = SimpleNamespace(monotonic=lambda: time.monotonic() + 601)
-        monkeypatch.setattr("tenantfair.execution.sessions.reuse.time", later)
+        monkeypatch.setattr("tenantfair.execution.connections.reuse.time", later)
 
         assert ages[0] == ages[1]
         assert slot.run(pid) != ages[0][0]
@@ -445,7 +445,7 @@ class TestThreads:
         assert len(seen) <= 2
 
     def test_where_thread_locals_cannot_be_counted_the_thread_is_replaced(self, monkeypatch):
-        monkeypatch.setattr("tenantfair.execution.isolation._sentinel_of", lambda probe: None)
+        monkeypatch.setattr("tenantfair.execution.thread_state._sentinel_of", lambda probe: None)
         with one_slot() as slot:
             assert len({slot.run(threading.get_native_id, str(number)) for number in range(3)}) == 3
 

@@ -23,9 +23,9 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from tenantfair.conf import get_settings
 from tenantfair.db import internals, sqlstates
 from tenantfair.db.other_connections import pooled_aliases
-from tenantfair.execution.sessions.store import IDLE_SECONDS
-from tenantfair.execution.sessions.turns import Turns
-from tenantfair.execution.sessions.waiting import QUIET_SECONDS
+from tenantfair.execution.connections.store import IDLE_SECONDS
+from tenantfair.execution.connections.turns import Turns
+from tenantfair.execution.connections.waiting import QUIET_SECONDS
 
 # The size of a psycopg pool for which none is given.
 _DEFAULT_SIZE: Final = 4

@@ -18,8 +18,8 @@ from typing import Any, Final
 import psycopg
 from django.db import connections
 
-from tenantfair.execution.sessions import reuse, waiting
-from tenantfair.execution.sessions.reuse import Origin, Target
+from tenantfair.execution.connections import reuse, waiting
+from tenantfair.execution.connections.reuse import Origin, Target
 
 # Below the five seconds for which DROP DATABASE and CREATE DATABASE ... TEMPLATE wait for other sessions.
 IDLE_SECONDS: Final = 3.0

@@ -6,7 +6,7 @@ from collections import UserDict
 import pytest
 from django.db import connections
 
-from tenantfair.connections.own_connections import close_own_connections, own_connections
+from tenantfair.utils.own_connections import close_own_connections, own_connections
 from tests.support.releases import ROOT
 
 

@@ -21,9 +21,9 @@ import psycopg
 from tenantfair.claim.records import Lease
 from tenantfair.db import sqlstates
 from tenantfair.execution.control import CallControl, TaskInterrupted
-from tenantfair.processes.jitter import jittered
 from tenantfair.runs.notifying.log_facts import run_facts
 from tenantfair.telemetry.logs import EventLog
+from tenantfair.utils.jitter import jittered
 
 T = TypeVar("T")
 

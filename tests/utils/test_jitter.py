@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 import tenantfair
-from tenantfair.processes import jitter
+from tenantfair.utils import jitter
 from tenantfair.worker import waiting
 from tenantfair.worker.services import dispatcher, heartbeat, listener, maintenance, reporter
 from tests.support.factories import policy_in_force
@@ -112,7 +112,7 @@ def test_jitter_has_one_source():
 def test_forks_draw_different_numbers():
     program = (
         "import os\n"
-        "from tenantfair.processes.jitter import jittered\n"
+        "from tenantfair.utils.jitter import jittered\n"
         "os.fork()\n"
         "os.write(1, b'%r ' % jittered(1))"
     )

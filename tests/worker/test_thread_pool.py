@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tenantfair.worker.pool import ThreadPool, ThreadShare
+from tenantfair.worker.thread_pool import ThreadPool, ThreadShare
 from tenantfair.worker.waiting import Wakeup
 
 ALL = 256
@@ -14,7 +14,7 @@ ALL = 256
 @pytest.fixture(autouse=True)
 def clock(monkeypatch):
     clock = SimpleNamespace(now=0.0)
-    monkeypatch.setattr("tenantfair.worker.pool.time", SimpleNamespace(monotonic=lambda: clock.now))
+    monkeypatch.setattr("tenantfair.worker.thread_pool.time", SimpleNamespace(monotonic=lambda: clock.now))
     return clock
 
 

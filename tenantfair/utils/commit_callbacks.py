@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 from django.conf import settings
 
-from tenantfair.connections.own_connections import own_connections
+from tenantfair.utils.own_connections import own_connections
 
 Scope: TypeAlias = Callable[[], AbstractContextManager[object]]
 

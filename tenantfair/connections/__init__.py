@@ -1,1 +1,0 @@
-"""Works with Django's connection objects of this thread."""

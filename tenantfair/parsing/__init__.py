@@ -1,1 +1,0 @@
-"""Reads the numbers, durations, rates and keys that people write."""

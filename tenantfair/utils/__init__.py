@@ -1,0 +1,1 @@
+"""Small helpers that know nothing of runs. The supervisor imports some, so this file imports nothing."""

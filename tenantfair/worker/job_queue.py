@@ -7,6 +7,8 @@ for more.
 
 from __future__ import annotations
 
+import bisect
+import math
 import queue
 import threading
 import time
@@ -27,7 +29,8 @@ class Facts(NamedTuple):
     """What decides how long a job waits."""
 
     task_path: str
-    tenant: Hashable
+    # The alias of its database, and its tenant there.
+    tenant: tuple[str, Hashable]
     # By `time.monotonic()`.
     claimed_at: float
     # For how long its run had been due at the claim.
@@ -40,10 +43,12 @@ class JobQueue(Generic[T]):
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._lock = threading.Lock()
-        # Oldest first. Quiet tenants' jobs are apart, because they do not wait.
+        # In the order of their claims. Quiet tenants' jobs are apart, because they do not wait.
         self._jobs: deque[tuple[T, Facts, pacing.Forecast]] = deque()
         self._quiet: deque[T] = deque()
         self._by_tenant: Counter[Hashable] = Counter()
+        self._by_alias: Counter[str] = Counter()
+        self._latest_claim = -math.inf
         # The CPU time that the jobs which wait are expected to need.
         self._seconds = 0.0
         self._forecasts: dict[str, pacing.Forecast] = {}
@@ -57,23 +62,16 @@ class JobQueue(Generic[T]):
         self._watcher: int | None = None
 
     def queued(self) -> pacing.Queued:
-        return pacing.Queued(len(self._jobs), self._seconds)
+        return pacing.Queued(len(self._jobs), self._seconds, self._by_alias)
 
     def add(self, job: T, facts: Facts) -> bool:
         """Add a job, which is expected to be like the last ones of its task. Return whether it is quiet."""
         with self._lock:
-            if is_quiet := bool(self._jobs) and pacing.is_quiet(
-                own_jobs=self._by_tenant[facts.tenant],
-                jobs=len(self._jobs),
-                tenants=len(self._by_tenant),
-                waited=facts.waited,
-                oldest_waited=self._jobs[0][1].waited,
-            ):
+            forecast = self._forecasts.get(facts.task_path, _UNKNOWN)
+            if is_quiet := bool(self._jobs) and self._is_quiet(facts, forecast):
                 self._quiet.append(job)
             else:
-                self._jobs.append((job, facts, forecast := self._forecasts.get(facts.task_path, _UNKNOWN)))
-                self._by_tenant[facts.tenant] += 1
-                self._seconds += forecast.cpu_seconds
+                self._push(job, facts, forecast)
             self._call()
         return is_quiet
 
@@ -111,6 +109,7 @@ class JobQueue(Generic[T]):
             self._quiet.clear()
             self._jobs.clear()
             self._by_tenant.clear()
+            self._by_alias.clear()
             self._seconds = 0.0
         return jobs
 
@@ -118,15 +117,48 @@ class JobQueue(Generic[T]):
         """Tell one thread to end once it is idle."""
         self._calls.put(False)
 
+    def _is_quiet(self, facts: Facts, forecast: pacing.Forecast) -> bool:
+        own_jobs = self._by_tenant[facts.tenant]
+        if pacing.is_quiet(
+            own_jobs=own_jobs,
+            jobs=len(self._jobs),
+            tenants=len(self._by_tenant),
+            waited=facts.waited,
+            oldest_waited=self._jobs[0][1].waited,
+        ):
+            return True
+        # It also passes other tenants' jobs if those wait for jobs that are much longer than itself.
+        return not own_jobs and not self._wait_of(facts, forecast) and self._wait_for_thread() > 0
+
     def _wait_for_thread(self) -> float:
-        claimed_at, running = self._jobs[0][1].claimed_at, self._running.values()
-        return pacing.wait_for_thread(self._clock(), running, ended_at=self._ended_at, claimed_at=claimed_at)
+        _, facts, forecast = self._jobs[0]
+        return self._wait_of(facts, forecast)
+
+    def _wait_of(self, facts: Facts, forecast: pacing.Forecast) -> float:
+        return pacing.wait_for_thread(
+            self._clock(),
+            self._running.values(),
+            ended_at=self._ended_at,
+            claimed_at=facts.claimed_at,
+            patience=forecast.patience,
+        )
+
+    def _push(self, job: T, facts: Facts, forecast: pacing.Forecast) -> None:
+        if facts.claimed_at >= self._latest_claim:
+            self._latest_claim = facts.claimed_at
+            self._jobs.append((job, facts, forecast))
+        else:
+            # Another database has claimed it ahead. Its time may be up before the watcher looks again.
+            bisect.insort(self._jobs, (job, facts, forecast), key=lambda each: each[1].claimed_at)
+            self._watcher = None
+        self._by_tenant[facts.tenant] += 1
+        self._by_alias[facts.tenant[0]] += 1
+        self._seconds += forecast.cpu_seconds
 
     def _pop(self, thread: int) -> T:
         job, facts, forecast = self._jobs.popleft()
-        self._by_tenant[facts.tenant] -= 1
-        if not self._by_tenant[facts.tenant]:
-            del self._by_tenant[facts.tenant]
+        _count_down(self._by_tenant, facts.tenant)
+        _count_down(self._by_alias, facts.tenant[0])
         self._seconds = self._seconds - forecast.cpu_seconds if self._jobs else 0.0
         forecast = self._forecasts.get(facts.task_path, _UNKNOWN)
         if load := forecast.load:
@@ -140,3 +172,9 @@ class JobQueue(Generic[T]):
         if self._quiet or (self._jobs and (self._watcher is None or not self._wait_for_thread())):
             self._is_called = True
             self._calls.put(True)
+
+
+def _count_down(counter: Counter[T], key: T) -> None:
+    counter[key] -= 1
+    if not counter[key]:
+        del counter[key]

@@ -3,7 +3,8 @@
 Threads that are awake together pass the GIL around at every query, which can cost a task more than its own
 work. So each running job has a *load*: the part of its time for which it is expected to hold the GIL. While
 the loads fill the interpreter, the next job is left to the first thread that ends its own. Tasks that mostly
-wait, as for a distant database, have little load, and many of them run at once.
+wait, as for a distant database, have little load, and many of them run at once. No job waits for
+one that is much longer than itself, because it would lose more time than it can save.
 
 Most of the cost of storing outcomes and of claiming is fixed. So outcomes wait for a fuller batch while the
 threads have enough work in hand, and the claim that follows them is fuller too.
@@ -12,7 +13,7 @@ threads have enough work in hand, and the claim that follows them is fuller too.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Container
 from typing import Final, NamedTuple
 
 # No task starts later than this after its claim.
@@ -31,6 +32,8 @@ _CONTENTION: Final = 2.5
 _PARALLEL: Final = 1.7
 # If more jobs than this have become overdue since the last one ended, the forecasts no longer hold.
 _MOST_OVERDUE: Final = 2
+# A job waits only for jobs that are at most this many times as long as it is.
+_MUCH_LONGER: Final = 8
 # Storing a batch and claiming again take about this many times as long as a claim.
 _REFILL: Final = 2
 
@@ -79,19 +82,27 @@ class Running(NamedTuple):
 
 
 class Queued(NamedTuple):
-    """The jobs that wait for a thread, and the CPU time that they are expected to need."""
+    """The jobs that wait for a thread, the CPU time that they are expected to need, and their databases."""
 
     jobs: int = 0
     seconds: float = 0.0
+    aliases: Container[str] = ()
 
 
-def wait_for_thread(now: float, running: Collection[Running], *, ended_at: float, claimed_at: float) -> float:
+def wait_for_thread(
+    now: float, running: Collection[Running], *, ended_at: float, claimed_at: float, patience: float
+) -> float:
     """Return the seconds for which the next job waits, unless another ends first. 0 gives it a thread now.
 
-    `ended_at` is when the last job has ended, and `claimed_at` when this one was claimed.
+    `ended_at` is when the last job has ended, and `claimed_at` when this one was claimed. `patience` is that
+    of its own forecast.
     """
+    # A patience is twice a job's length, so a job beyond this would outlast the longest wait.
+    horizon = now + min(_MUCH_LONGER * patience, 2 * LONGEST_WAIT_SECONDS)
     load, overdue, until = 0.0, 0, claimed_at + LONGEST_WAIT_SECONDS
     for job in running:
+        if job.overdue_at > horizon:
+            continue
         if job.overdue_at > now:
             load, until = load + job.load, min(until, job.overdue_at)
         elif job.overdue_at > ended_at:
@@ -110,15 +121,16 @@ def is_quiet(*, own_jobs: int, jobs: int, tenants: int, waited: float, oldest_wa
 
 
 def wait_for_batch(
-    *, outcomes: int, is_urgent: bool, leases_ahead: int, queued: Queued, claim_seconds: float
+    *, using: str, outcomes: int, is_urgent: bool, leases_ahead: int, queued: Queued, claim_seconds: float
 ) -> float:
     """Return the seconds for which `outcomes` may wait for more. 0 means that they are stored now.
 
     The work in hand is the leases that were claimed ahead, and the jobs that wait for a thread. It should
     last until the batch is stored and the next claim has returned. But a third of the jobs has to do for
-    that: on a busy machine claims are slow, and smaller batches would only make it busier.
+    that: on a busy machine claims are slow, and smaller batches would only make it busier. Only the jobs of
+    the database `using` can fill its batch.
     """
-    if is_urgent or outcomes >= FULL_BATCH:
+    if is_urgent or outcomes >= FULL_BATCH or not (leases_ahead or using in queued.aliases):
         return 0.0
     refill = _REFILL * claim_seconds if outcomes >= 2 * queued.jobs else 0.0
     spare = math.inf if leases_ahead else queued.seconds - refill

@@ -371,7 +371,7 @@ class TestWorker:
         if in_hand == "leases":
             context.ahead.add(leases("a"))
         else:
-            storing.queued = lambda: pacing.Queued(1, LONGEST_WAIT_SECONDS * 2)
+            storing.queued = lambda: pacing.Queued(1, LONGEST_WAIT_SECONDS * 2, {"default"})
         ended = in_django_thread(storing.run)
         try:
             for left in reversed(range(count)):

@@ -14,6 +14,7 @@ THREADS = 12
 # The CPU time of a run, that of its process meanwhile, and its duration.
 ONE_QUERY = (0.0005, 0.001, 0.001)
 LATE = 0.0041
+FLOOD, OTHER = ("default", "flood"), ("default", "other")
 
 
 class Rig:
@@ -35,7 +36,7 @@ class Rig:
         for run in runs * 50:
             self.queue.note_run(task, *run)
         for job in range(THREADS):
-            self.queue.add(job, Facts("task", "flood", claimed_at=0.0, waited=9.0))
+            self.queue.add(job, Facts("task", FLOOD, claimed_at=0.0, waited=9.0))
 
     def taken(self):
         """Return how many jobs have a thread, once no more will get one at the clock's time."""
@@ -89,6 +90,20 @@ def test_no_job_waits_for_a_task_that_has_never_run(rig):
     assert rig.taken() == THREADS
 
 
+@pytest.mark.parametrize(("seconds", "jobs"), [(5.0, 2), (0.1, 2), (0.1, 3)])
+def test_a_short_job_does_not_wait_for_another_tenants_long_ones(rig, seconds, jobs):
+    for _ in range(50):
+        rig.queue.note_run("long", seconds / 2, seconds, seconds)
+        rig.queue.note_run("task", *ONE_QUERY)
+    for job in range(jobs):
+        rig.queue.add(job, Facts("long", FLOOD, claimed_at=0.0, waited=9.0))
+    until(lambda: len(rig.thread_of) == 2, "two long jobs have threads")
+
+    rig.queue.add("short", Facts("task", OTHER, claimed_at=0.0, waited=9.0))
+
+    until(lambda: "short" in rig.thread_of, "it has a thread")
+
+
 class TestShortJobs:
     @pytest.fixture(autouse=True)
     def two_are_running(self, rig):
@@ -118,10 +133,24 @@ class TestShortJobs:
         assert rig.taken() == 5
 
     def test_a_quiet_tenants_job_gets_a_thread_at_once(self, rig):
-        assert rig.queue.add("quiet", Facts("task", "other", claimed_at=0.0, waited=9.0))
+        assert rig.queue.add("quiet", Facts("task", OTHER, claimed_at=0.0, waited=9.0))
 
         until(lambda: "quiet" in rig.thread_of, "it has a thread")
         assert rig.queue.take_all() == list(range(2, THREADS))
+
+    def test_a_job_that_was_claimed_long_ago_does_not_wait_behind_newer_ones(self, rig):
+        rig.queue.add("old", Facts("task", FLOOD, claimed_at=-0.3, waited=9.0))
+
+        until(lambda: "old" in rig.thread_of, "it has a thread")
+        assert rig.queue.take_all() == list(range(2, THREADS))
+
+    def test_a_database_has_work_in_hand_until_its_last_job_has_a_thread(self, rig):
+        assert list(rig.queue.queued().aliases) == ["default"]
+
+        for _ in range(2):
+            rig.clock.now += LATE
+            rig.taken()
+        assert not rig.queue.queued().aliases
 
     def test_the_work_in_hand_is_that_of_the_jobs_that_wait(self, rig):
         assert rig.queue.queued().seconds == pytest.approx((THREADS - 2) * ONE_QUERY[0], rel=0.01)

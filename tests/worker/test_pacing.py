@@ -28,6 +28,7 @@ THREADS = {
     "waits for a service": ([(0.2, 1, 5)], 17),
     "sometimes waits": ([(0.2, 1, 100), (0.5, 1, 1), (0.5, 1, 1)], 17),
     "computes in Python": ([(50, 50, 50)], 2),
+    "computes for longer than any job may wait": ([(5000, 5000, 5000)], 17),
     "computes in native code on several processors": ([(50, 100, 50)], 17),
     "runs in a task process": ([(0, 1, 1)], 17),
     "a coarse clock": ([(0, 0, 0)], 17),
@@ -39,8 +40,9 @@ THREADS = {
 def test_a_tasks_load_decides_how_many_of_17_threads_wake(task):
     runs, expected = THREADS[task]
     forecast, running = forecast_of(*runs), []
+    facts = {"ended_at": NOW, "claimed_at": NOW, "patience": forecast.patience}
 
-    while len(running) < 17 and not wait_for_thread(NOW, running, ended_at=NOW, claimed_at=NOW):
+    while len(running) < 17 and not wait_for_thread(NOW, running, **facts):
         running.append(Running(NOW + forecast.patience, forecast.load))
 
     assert len(running) == expected
@@ -60,7 +62,8 @@ WAITS = {
     "others have taken the places of two such jobs": ([-1, -1, 5, 8], -2, 0, 5),
     "a third has taken too long, and none has ended": ([-1, -1, -1, 5, 8], -2, 0, 0),
     "three hang, and others keep ending": ([-9, -9, -9, 5, 8], -2, 0, 5),
-    "the running jobs are long": ([9000, 9000], -1, 0, 200),
+    "the running jobs are long": ([300, 300], -1, 0, 200),
+    "they would outlast the longest wait": ([9000, 9000], -1, 0, 0),
     "the job was claimed ahead": ([50, 50], -1, -190, 10),
     "it has waited for as long as any may": ([50, 50], -1, -201, 0),
 }
@@ -71,7 +74,16 @@ def test_how_long_the_next_job_waits(case):
     overdue, ended, claimed, expected = WAITS[case]
     running = [Running(NOW + each * MS, 0.5) for each in overdue]
 
-    seconds = wait_for_thread(NOW, running, ended_at=NOW + ended * MS, claimed_at=NOW + claimed * MS)
+    times = {"ended_at": NOW + ended * MS, "claimed_at": NOW + claimed * MS}
+
+    assert wait_for_thread(NOW, running, **times, patience=9.0) == pytest.approx(expected * MS)
+
+
+@pytest.mark.parametrize(("overdue", "expected"), [([18, 18], 18), ([200, 200], 0), ([4, 200], 0)])
+def test_a_job_of_one_query_waits_for_none_that_is_much_longer(overdue, expected):
+    running = [Running(NOW + each * MS, 0.5) for each in overdue]
+
+    seconds = wait_for_thread(NOW, running, ended_at=NOW, claimed_at=NOW, patience=4 * MS)
 
     assert seconds == pytest.approx(expected * MS)
 
@@ -96,15 +108,17 @@ def test_which_jobs_pass_a_flood(case):
 
 
 IDLE = {"outcomes": 10, "is_urgent": False, "leases_ahead": 0, "queued": Queued(), "claim_seconds": 5 * MS}
+OURS = {"ours", "another"}
 BATCHES = {
     "no work is in hand": ({}, 0),
-    "the jobs would not outlast the next claim": ({"queued": Queued(5, 9 * MS)}, 0),
-    "nor would they, but most are still to run": ({"queued": Queued(6, 9 * MS)}, 9),
-    "they would outlast it": ({"queued": Queued(5, 50 * MS)}, 40),
-    "the database is distant": ({"queued": Queued(5, 50 * MS), "claim_seconds": 20 * MS}, 10),
-    "the jobs are long": ({"queued": Queued(5, 60)}, 100),
+    "the jobs would not outlast the next claim": ({"queued": Queued(5, 9 * MS, OURS)}, 0),
+    "nor would they, but most are still to run": ({"queued": Queued(6, 9 * MS, OURS)}, 9),
+    "they would outlast it": ({"queued": Queued(5, 50 * MS, OURS)}, 40),
+    "the database is distant": ({"queued": Queued(5, 50 * MS, OURS), "claim_seconds": 20 * MS}, 10),
+    "the jobs are long": ({"queued": Queued(5, 60, OURS)}, 100),
+    "they are all another database's": ({"queued": Queued(5, 60, {"another"})}, 0),
     "leases were claimed ahead": ({"leases_ahead": 1}, 100),
-    "the batch is full": ({"leases_ahead": 1, "queued": Queued(5, 60), "outcomes": 32}, 0),
+    "the batch is full": ({"leases_ahead": 1, "queued": Queued(5, 60, OURS), "outcomes": 32}, 0),
     "a stop, a drain or a quiet tenant's outcome": ({"leases_ahead": 1, "is_urgent": True}, 0),
 }
 
@@ -113,4 +127,4 @@ BATCHES = {
 def test_how_long_outcomes_wait_for_a_fuller_batch(case):
     changes, expected = BATCHES[case]
 
-    assert wait_for_batch(**IDLE | changes) == pytest.approx(expected * MS)
+    assert wait_for_batch(using="ours", **IDLE | changes) == pytest.approx(expected * MS)

@@ -11,12 +11,18 @@ from django.test import TestCase
 
 from tenantfair import policy, runs
 from tenantfair.backend import for_tenant
-from tenantfair.compat import signals
+from tenantfair.compat import signals, task
 from tenantfair.exceptions import ConfigurationError, InvalidRun
 from tenantfair.models import Run
 from tenantfair.runs import Abandoned, Completed, Failed, Retry, Waiting
 from tenantfair.testing import RetriesExhausted, assert_enqueued, assert_not_enqueued, drain
 from tests.support import tasks
+
+
+@task
+def use_up(items: list[int], options: dict[str, str]) -> None:
+    items.clear()
+    options.clear()
 
 
 def enqueue(task: Any, *args: Any, tenant: str = "acme", **options: Any) -> Any:
@@ -34,6 +40,13 @@ class InATestCase(TestCase):
         result.refresh()
         assert (result.return_value, result.attempts) == (3, 1)
         assert drain() == []
+
+    def test_an_outcome_has_the_arguments_as_they_were_enqueued(self) -> None:
+        enqueue(use_up, [1, 2], kwargs={"options": {"mode": "fast"}})
+
+        [outcome] = drain(raise_errors=True)
+
+        assert (outcome.lease.args, outcome.lease.kwargs) == ([[1, 2]], {"options": {"mode": "fast"}})
 
     def test_arguments_that_do_not_fit_fail_at_once(self) -> None:
         enqueue(tasks.add, 1, kwargs={"language": "en"})

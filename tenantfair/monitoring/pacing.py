@@ -30,9 +30,8 @@ def explain_tenant(tenant_id: str | None, *, using: str) -> runs.Explanation:
     why = replace(why, reason=cast(Limit, wait.cause), limited_by=wait.limited_by, max_other_starts=None)
     why = replace(why, has_long_runs=False, held_by_cancelled=False, own_runs_in_way=None)
     if wait.limited_by == "parent":
-        why = replace(
-            why, parent=policy.inspect_many([scope_key], count_limit=1, using=using)[scope_key].parent
-        )
+        own = policy.inspect_many([scope_key], count_limit=1, using=using)[scope_key]
+        why = replace(why, parent=scope_key if own.is_parent else own.parent)
     if wait.cap:
         return replace(why, cap=wait.cap, running=wait.cap - wait.room)
     return replace(why, lacks_threads=why.reason == "rate_limited" and fills_threads(why, capacity, database))

@@ -143,3 +143,18 @@ def test_a_cancelled_task_that_still_executes_shows_wherever_it_is_in_the_way(ad
     assert "yet to stop" in of_worker.text
     assert run_url(cancelled.pk) in set(behind.links) & set(of_worker.links)
     assert "Cancelled tasks have yet to stop." in removal.text
+
+
+def test_between_two_of_its_own_runs_a_parent_is_named_as_the_owner_of_its_cap(admin_client):
+    policy_in_force()
+    worker_status(threads=20)
+    policy.configure("acme", parent="org")
+    policy.put_override("org", 1)
+    add_runs("org", 3, wake_at=ago(60))
+    add_runs("org", 1, "completed", finished_at=ago(-3600))
+
+    response = admin_client.get(partition_url("org"))
+
+    why = response.context["explanation"]
+    assert (why.reason, why.limited_by, why.parent) == ("at_cap", "parent", "org")
+    assert "that you cannot see" not in response.text

@@ -7,8 +7,9 @@ from itertools import product
 from tests.benchmarks import workers
 from tests.benchmarks.report import Row
 
-RUNS = 200
-MEBIBYTES = (5, 15)
+# Twice the default threads, so that memory can be compared between the halves.
+RUNS = 40
+MEBIBYTES = (2, 6)
 ADAPTER = "ours_payloads"
 SETUPS = {
     "threads": {},
@@ -17,7 +18,7 @@ SETUPS = {
     "Celery": {"CELERY": {"APP": f"tests.benchmarks.adapters.{ADAPTER}.app"}},
 }
 _GAP_SECONDS = 0.25
-_PATIENCE_SECONDS = 1800
+_PATIENCE_SECONDS = 300
 
 
 def payloads(bench):

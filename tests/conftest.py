@@ -7,6 +7,7 @@ import re
 import threading
 from collections.abc import Iterator
 from hashlib import sha256
+from datetime import timedelta
 from pathlib import Path
 
 import hypothesis
@@ -140,6 +141,12 @@ def told() -> list[tuple[str, str]]:
 def unshared_threads(settings):
     """Let one tenant take all threads of a worker."""
     settings.TENANTFAIR = settings.TENANTFAIR | {"SHARE": "starts"}
+
+
+@pytest.fixture
+def long_backoffs(monkeypatch):
+    """Put off an abandoned run for minutes, so that it is not due again however slow the test is."""
+    monkeypatch.setattr("tenantfair.runs.outcomes._ABANDON_BASE", timedelta(minutes=10))
 
 
 @pytest.fixture

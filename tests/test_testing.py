@@ -175,6 +175,7 @@ class TestDrain:
         with pytest.raises(RuntimeError, match="for_ever"):
             drain(limit=5)
 
+    @pytest.mark.usefixtures("long_backoffs")
     def test_every_kind_of_bad_run_gets_its_own_outcome(self) -> None:
         bad = [enqueue(tasks.add, 1) for _ in range(3)]
         Run.objects.filter(run_id=bad[0]).update(task_path="tests.support.tasks.gone")

@@ -121,7 +121,9 @@ def examine(using: str | None = None, limits: Limits | None = None) -> Report:
 
 
 def _stalls(database: Database, limits: Limits) -> list[Observation]:
-    thresholds = Thresholds(max_stall=timedelta(seconds=limits.stalled_after))
+    most = timedelta(seconds=limits.stalled_after)
+    # The doctor has one limit for all stalls, so it reports no standstill that is shorter.
+    thresholds = Thresholds(max_stall=most, max_standstill=max(most, Thresholds().max_standstill or most))
     found = stalls.examples(database, thresholds, EXAMPLES)
     return [observation for kind, examples in found.items() for observation in _observed(kind, examples)]
 

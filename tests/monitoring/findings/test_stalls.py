@@ -143,6 +143,16 @@ def test_the_doctor_applies_the_rule_to_tenants_that_the_health_check_leaves_out
     assert sum(each.id == "stalled" for each in doctor.examine(limits=limits).findings) == expected
 
 
+@pytest.mark.parametrize(("minutes", "expected"), [(6, 0), (11, 1)])
+@pytest.mark.django_db(transaction=True)
+def test_the_doctor_reports_no_standstill_that_is_shorter_than_its_limit(minutes, expected):
+    stop(minutes, waiting="ab")
+
+    report = doctor.examine(limits=doctor.Limits(stalled_after=10 * MINUTE))
+
+    assert sum(each.id == "stalled" for each in report.findings) == expected
+
+
 def test_a_tenant_with_many_queues_costs_no_more_statements():
     stop(6)
     counts = []

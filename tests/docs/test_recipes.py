@@ -506,6 +506,14 @@ def test_only_the_tenants_recently_completed_runs_of_the_task_run_again():
     ]
 
 
+def test_a_tasks_memory_limit_spares_the_process_of_a_test():
+    with files_of("running/deploy.md", "Limit one task's memory"), patch("resource.setrlimit") as limit:
+        sys.modules["shop.uploads"].import_upload.using(tenant="acme").enqueue(1)
+        assert len(drain(raise_errors=True)) == 1
+
+    limit.assert_not_called()
+
+
 def test_the_31st_skips_five_months_and_the_last_day_none():
     def days_of_a_year(cron):
         schedule, tick = Cron(cron, ZoneInfo("UTC")), datetime(2027, 1, 1, tzinfo=UTC)

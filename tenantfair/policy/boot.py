@@ -54,7 +54,7 @@ def synchronize(using: str | None = None) -> SyncResult:
     writes to each database, and returns the result of the first.
 
     Raises `ConfigurationError` without a default cap, `SchemaMismatch` before anything is written, and
-    `InactiveEngine` when `ENGINE` is `legacy` and the domain is not. If another session has locked a claimed
+    `InactiveEngine` when `ENGINE` is `fifo` and the domain is not. If another session has locked a claimed
     run, the switch changes nothing and raises `OperationalError` (55P03); a starting worker tries again.
     """
     results = databases.on_each(lambda alias: _synchronize(alias, get_settings()), using)

@@ -76,7 +76,6 @@ def _as_json(row: Columns) -> str:
     columns = {
         name: json.loads(value) if name in _JSON_TEXTS else value
         for name, value in row._asdict().items()
-        # A data migration may enqueue before a column exists.
         if name not in _NOT_KEPT and value is not None
     }
     return json.dumps(columns, default=str)

@@ -131,12 +131,12 @@ broken AS (
 numbered AS (
     SELECT
         broken.*,
-        row_number() OVER (PARTITION BY broken.kind ORDER BY broken.rank, broken.scope_key) AS place
+        row_number() OVER (PARTITION BY broken.kind ORDER BY broken.rank, broken.scope_key) AS ordinal
     FROM broken
 )
 SELECT
     kind,
     count(*) AS number,
-    array_agg(example ORDER BY place) FILTER (WHERE place <= %(most)s::integer) AS examples
+    array_agg(example ORDER BY ordinal) FILTER (WHERE ordinal <= %(most)s::integer) AS examples
 FROM numbered
 GROUP BY kind

@@ -57,7 +57,7 @@ CROSS JOIN LATERAL (
                 AND coalesce(finished_at, poisoned_at) > broken.until
             ORDER BY left(task_path, 255) DESC, coalesce(finished_at, poisoned_at) DESC LIMIT %(passed_over)s
         ) AS failures
-    ) AS placed
+    ) AS numbered
     WHERE ordinal <= %(examined)s
     ORDER BY at DESC LIMIT 2 * %(examined)s
 ) AS latest

@@ -1,4 +1,4 @@
-"""Waits behind busy workers are judged by whether the runs move. A probe's own limits keep their meaning."""
+"""Waits behind busy workers are judged by whether the runs move. A threshold is only a number."""
 
 from contextlib import nullcontext
 from io import StringIO

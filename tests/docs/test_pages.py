@@ -162,7 +162,7 @@ def test_the_options_of_a_command_are_those_it_takes(name: str) -> None:
         for parser in parsers(name)
         for action in parser._actions
         for option in action.option_strings
-        if option.startswith("--")
+        if option.startswith("--") and action.help != argparse.SUPPRESS
     }
     assert shown == taken - djangos_own_options()
 

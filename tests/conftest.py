@@ -6,8 +6,8 @@ import gc
 import re
 import threading
 from collections.abc import Iterator
-from hashlib import sha256
 from datetime import timedelta
+from hashlib import sha256
 from pathlib import Path
 
 import hypothesis

@@ -61,13 +61,16 @@ class JobQueue(Generic[T]):
         self._is_called = False
         self._watcher: int | None = None
 
+    def forecast(self, task_path: str) -> pacing.Forecast:
+        return self._forecasts.get(task_path, _UNKNOWN)
+
     def queued(self) -> pacing.Queued:
         return pacing.Queued(len(self._jobs), self._seconds, self._by_alias)
 
     def add(self, job: T, facts: Facts) -> bool:
         """Add a job, which is expected to be like the last ones of its task. Return whether it is quiet."""
         with self._lock:
-            forecast = self._forecasts.get(facts.task_path, _UNKNOWN)
+            forecast = self.forecast(facts.task_path)
             if is_quiet := bool(self._jobs) and self._is_quiet(facts, forecast):
                 self._quiet.append(job)
             else:
@@ -100,7 +103,7 @@ class JobQueue(Generic[T]):
             self._ended_at = self._clock()
             if len(self._forecasts) >= _MOST_TASKS and task_path not in self._forecasts:
                 self._forecasts.clear()  # a run may name any path
-            forecast = self._forecasts.get(task_path, _UNKNOWN)
+            forecast = self.forecast(task_path)
             self._forecasts[task_path] = forecast.after(cpu_seconds, process_seconds, seconds)
 
     def take_all(self) -> list[T]:
@@ -160,7 +163,7 @@ class JobQueue(Generic[T]):
         _count_down(self._by_tenant, facts.tenant)
         _count_down(self._by_alias, facts.tenant[0])
         self._seconds = self._seconds - forecast.cpu_seconds if self._jobs else 0.0
-        forecast = self._forecasts.get(facts.task_path, _UNKNOWN)
+        forecast = self.forecast(facts.task_path)
         if load := forecast.load:
             self._running[thread] = pacing.Running(self._clock() + forecast.patience, load)
         return job

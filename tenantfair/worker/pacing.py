@@ -59,11 +59,16 @@ class Forecast(NamedTuple):
         )
 
     @property
+    def may_be_parallel(self) -> bool:
+        """Whether it computes for long enough to do so without the GIL. Else `process_seconds` is unused."""
+        return self.cpu_seconds >= _SLACK_SECONDS
+
+    @property
     def load(self) -> float:
         if not self.seconds:
             return 0.0
         load = min(self.peak, _CONTENTION * self.cpu_seconds / self.seconds)
-        if self.cpu_seconds < _SLACK_SECONDS:
+        if not self.may_be_parallel:
             return load
         # It may compute in native code, without the GIL. Only a second thread beside it can show that.
         return 0.0 if self.process_seconds > _PARALLEL * self.seconds else min(load, 0.9 * _FULL_LOAD)

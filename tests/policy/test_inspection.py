@@ -147,6 +147,8 @@ def test_inspect_inside_a_transaction_sees_what_it_has_enqueued(initialised: Non
 @pytest.mark.django_db(transaction=True)
 def test_inspect_reads_no_finished_run(initialised: None) -> None:
     with connection.cursor() as cursor:
+        # The dead entries of earlier tests would make the indexes look costly.
+        cursor.execute("REINDEX TABLE tenantfair_run")
         cursor.execute(
             "INSERT INTO tenantfair_run (tenant_id, task_path, status, finished_at)"
             " SELECT 'acme', 't.t', 'completed', now() FROM generate_series(1, 3000)"

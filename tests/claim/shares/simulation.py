@@ -113,7 +113,7 @@ class Simulation:
         with ExitStack() as stack:
             stack.enter_context(override_settings(TENANTFAIR=self._settings()))
             stack.enter_context(patch("tenantfair.claim.claim_due", self._claim_due))
-            for module in ("services.dispatcher", "pool"):
+            for module in ("services.dispatcher", "thread_pool"):
                 stack.enter_context(patch(f"tenantfair.worker.{module}.time", clock))
             cursor = stack.enter_context(connection.cursor())
             self._set_up(cursor)

@@ -296,7 +296,7 @@ MUTANTS = (
     Mutant(
         "celery-begins-once",
         "A Celery task without acks_late does not begin twice.",
-        PythonFunction("tenantfair.contrib.celery.starts.note_first", "may_repeat(task)", "True"),
+        PythonFunction("tenantfair.contrib.celery.starts.note_first", "not _needs_mark(task)", "True"),
         "contrib/celery/test_starts.py::test_a_task_that_has_begun_fails_until_an_operator_retries_it",
     ),
     Mutant(

@@ -32,9 +32,9 @@ def enqueue(tenant, count=1, task=tasks.echo, **options):
     [
         ({}, {}, 3),
         ({}, {"concurrency": 2}, 1),
-        ({"POOL": "processes"}, {"concurrency": 3}, 0),
+        ({}, {"pool": "processes", "concurrency": 3}, 0),
         ({}, {"concurrency": 4}, 1),
-        ({"POOL": "processes"}, {"concurrency": 29}, 2),
+        ({}, {"pool": "processes", "concurrency": 29}, 2),
         ({}, {"concurrency": 1000, "event_loop": True}, 10),
         ({}, {"reserve": 0}, 0),
         ({"RESERVE": 0}, {}, 0),

@@ -14,6 +14,8 @@ from tests.support.tasks import echo
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
+STRICT = monitoring.Thresholds(max_stall=timedelta(microseconds=1), strict=("stalled",))
+
 
 def enqueue(tenant):
     return runs.enqueue(echo, tenant_id=tenant, run_after=timezone.now() - timedelta(minutes=5))
@@ -32,7 +34,7 @@ def held_back(settings):
 
 def stalled():
     """Return the tenant and cause of the health check's stall, and whether the doctor finds one."""
-    problems = monitoring.problems(thresholds=monitoring.Thresholds(max_stall=timedelta(microseconds=1)))
+    problems = monitoring.problems(thresholds=STRICT)
     findings = doctor.examine(limits=doctor.Limits(stalled_after=0)).findings
     waits = [(each.wait.scope_key, each.wait.cause) for each in problems if each.kind == "stalled"]
     return waits, any(each.id == "stalled" for each in findings)
@@ -96,7 +98,8 @@ def test_a_quiet_tenant_without_a_start_is_stalled(parent, cause):
     policy.configure("quiet", parent=parent)
     enqueue("quiet")
 
-    assert stalled() == ([("quiet", cause)], True)
+    # The doctor has no strict rule, so it waits for a standstill of the busy threads.
+    assert stalled() == ([("quiet", cause)], cause == "awaiting_turn")
 
 
 @pytest.mark.parametrize(("busy", "is_named"), [(4, True), (3, False)])
@@ -104,7 +107,7 @@ def test_a_full_reserve_is_named_with_its_flag(busy, is_named):
     WorkerStatus.objects.update(busy=busy)
     run_id = enqueue("quiet")
 
-    (problem,) = monitoring.problems(thresholds=monitoring.Thresholds(max_stall=timedelta(microseconds=1)))
+    (problem,) = monitoring.problems(thresholds=STRICT)
 
     texts = problem.message, str(runs.explain(run_id)), str(runs.explain_tenant("acme"))
     assert ["--reserve" in text for text in texts] == [is_named] * 3

@@ -352,7 +352,7 @@ FILES = {
             post_delete.connect(hear, sender=Link)
             found["dry run"] = prune(dry_run=True), left()[:2], list(heard)
             with schema_context("globex"):
-                found["prune"] = prune(), left(), sorted(heard)
+                found["prune"] = prune(tenant_id=runs.ALL_TENANTS), left(), sorted(heard)
             post_delete.disconnect(hear, sender=Link)
 
             linked_runs()

@@ -23,13 +23,20 @@ VARIABLE = "PROCESS_LEDGER"
 
 def is_isolated(pid: int | str = "self") -> bool:
     """Return whether the process is a task process, or one that forks those."""
-    pid = os.getpid() if pid == "self" else pid
+    if pid == "self":
+        return _was_isolated(os.getpid())
     found = re.search(rb"TENANTFAIR_PROCESS=(\w+):\d+:(\d+)", Path(f"/proc/{pid}/environ").read_bytes())
     # A fork of the worker has its environment, but another parent and a session of its own.
     return bool(found) and (
         found[1] == b"task"
         or (int(found[2]) != parent_of(pid) and os.getsid(pid) == pid and _descends_from(pid, int(found[2])))
     )
+
+
+@cache
+def _was_isolated(pid: int) -> bool:
+    """Keep the first answer, because a fork loses its ancestors when the worker ends the fork server."""
+    return is_isolated(pid)
 
 
 def _descends_from(pid: int, ancestor: int) -> bool:

@@ -161,6 +161,15 @@ def test_a_debounced_enqueue_counts_the_runs_of_its_own_transaction(settings):
         runs.enqueue(debounced, args=["a"], tenant_id="acme")
 
 
+def test_a_transaction_that_can_take_no_more_marks_still_counts_its_own_runs(settings):
+    default_quota(settings, 3)
+    for number in range(64):
+        runs.enqueue(debounced, args=["a"], tenant_id=f"other-{number}")
+    runs.enqueue_many(many(3))
+    with pytest.raises(BacklogFull):
+        runs.enqueue_many(many(1))
+
+
 def activity(table):
     with connection.cursor() as cursor:
         cursor.execute(

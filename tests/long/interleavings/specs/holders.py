@@ -102,8 +102,8 @@ def _cases() -> Iterator[Case]:
         "cancel, interrupt",
         State(HALF),
         {"A": claims(), "B": interrupts("r1", row=True)},
-        of("nothing | queued | r1 queued, r2 queued", "r2 | queued | r1 queued, r2 claimed@A"),
-        freed,
+        # So does that of an interrupted task.
+        of("nothing | queued | r1 queued, r2 queued"),
     )
     yield from map(finish_beside_steal, OUTCOMES)
     yield Case(

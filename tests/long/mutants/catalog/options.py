@@ -69,7 +69,7 @@ MUTANTS = (
         SqlFunction(
             "tenantfair_read_ring",
             "coalesce(part.weight, 1), coalesce(part.running, 0)",
-            "greatest(part.weight, (SELECT count(*) FROM tenantfair_partition WHERE group_key = place.scope_key)),"
+            "greatest(part.weight, (SELECT count(*) FROM tenantfair_partition WHERE group_key = scheduled.scope_key)),"
             " coalesce(part.running, 0)",
         ),
         "claim/test_groups.py::test_forty_keys_under_one_parent_get_one_fifth_against_four_tenants[50]",

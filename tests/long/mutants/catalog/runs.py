@@ -159,7 +159,7 @@ MUTANTS = (
         "quota-own-runs",
         "A backlog includes the runs of the transaction that enqueues.",
         SqlFunction("tenantfair_backlogs", "+ tenantfair_own_delta(scope)", ""),
-        "runs/enqueuing/test_backlog.py::test_a_debounced_enqueue_counts_the_runs_of_its_own_transaction",
+        "runs/enqueuing/test_backlog.py::test_a_transaction_that_can_take_no_more_marks_still_counts_its_own_runs",
     ),
     Mutant(
         "quota-running-total",

@@ -59,8 +59,16 @@ def as_fields(stored: Stored | None, now: datetime) -> dict[str, Any]:
 
 def long_ones(tenants: QuerySet[Partition], now: datetime, *, limit: int) -> dict[str, Stored]:
     """Return by tenant the pauses without an end, and the holds that have gone on for hours."""
-    rows = tenants.filter(HAS_LONG_PAUSE, moved_to=None).order_by("pk")[:_MOST_READ]
-    pauses: dict[str, Any] = dict(rows.values_list("pk", "queue_pauses"))
+    return long_among(dict(may_have_long(tenants).values_list("pk", "queue_pauses")), now, limit=limit)
+
+
+def may_have_long(tenants: QuerySet[Partition]) -> QuerySet[Partition]:
+    """Return the tenants whose pauses `long_among()` has to look at."""
+    return tenants.filter(HAS_LONG_PAUSE, moved_to=None).order_by("pk")[:_MOST_READ]
+
+
+def long_among(pauses: Mapping[str, Any], now: datetime, *, limit: int) -> dict[str, Stored]:
+    """Do what `long_ones()` does, for pauses that were read already."""
     found: dict[str, Stored] = {}
     for key, stored in pauses.items():
         recent = in_force(stored, now - _BETWEEN_HOLDS)

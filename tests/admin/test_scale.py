@@ -43,7 +43,7 @@ MOST_QUERIES = 23
 # The pages that measure tenants set the planner up more often.
 MOST_QUERIES_ABOUT_TENANTS = 50
 # It also asks each rule of the health check, and what late work waits for.
-MOST_QUERIES_OF_DASHBOARD = 96
+MOST_QUERIES_OF_DASHBOARD = 95
 
 # Every state is there in a share like that of a busy system; one tenant owns two fifths of the table.
 SEED = """

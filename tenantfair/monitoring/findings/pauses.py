@@ -41,11 +41,16 @@ def of_policy(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
 
 def of_tenants(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     tenants = (Partition.objects if figures.among is None else figures.among).using(figures.using)
-    rows = tenants.filter(paused=True).order_by("pk").values_list("pk", "moved_to", "paused_until")
-    paused = rows[:MOST_TENANTS]
+    # One statement reads both kinds of pause, each with its own limit. A tenant may be in both parts.
+    columns = ("pk", "paused", "moved_to", "paused_until", "queue_pauses")
+    first = tenants.filter(paused=True).order_by("pk")[:MOST_TENANTS].values_list(*columns)
+    both = first.union(queue_pauses.may_have_long(tenants).values_list(*columns), all=True)
+    rows = {row[0]: row for row in both.order_by("pk")}.values()
+    paused = [(key, moved_to, end) for key, is_paused, moved_to, end, _ in rows if is_paused][:MOST_TENANTS]
     # A tenant that has moved to another database stays paused here permanently.
     whole = [key for key, moved_to, _ in paused if moved_to is None]
-    in_queues = queue_pauses.long_ones(tenants, figures.now, limit=MOST_TENANTS)
+    stored = {key: pauses for key, _, moved_to, _, pauses in rows if pauses and moved_to is None}
+    in_queues = queue_pauses.long_among(stored, figures.now, limit=MOST_TENANTS)
     if keys := sorted({*whole, *in_queues}):
         is_cut = MOST_TENANTS in (len(paused), len(in_queues))
         text = f"Paused tenants: {len(keys)}{'+' * is_cut}"

@@ -24,7 +24,7 @@ from psycopg.errors import (
 )
 
 from tenantfair.certify.errors import RecordingFailed, RecordingLeft, RecordingNotAllowed
-from tenantfair.certify.record import Change, Record, Row, decode, microseconds
+from tenantfair.certify.record import Change, Record, Row, Snapshot, decode, microseconds
 from tenantfair.db import Database
 from tenantfair.sql import install, manifest
 
@@ -139,7 +139,7 @@ def _read_recording(database: Database, limits: Limits, stop: Stop, until: datet
         is_function_replaced = _functions(database) != functions
         is_late = database.now() >= until
     rows = [Row(xid, microseconds(at), decode(kind, document)) for xid, at, kind, document in journal]
-    record = Record(opening, rows, closing)
+    record = Record(Snapshot.parse(seen), opening, rows, closing)
     if lost or is_late or not record.adds_up():
         raise RecordingFailed("some of what happened is missing from the recording, so it proves nothing")
     return Recording(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence, Set
+from itertools import chain
 from typing import NamedTuple
 
 from tenantfair.certify.domain import Domain, check_limits, check_queue_limits
@@ -34,7 +35,11 @@ def replay(record: Record, *, failures: int = 0) -> Verdict:
     judge = _Judge(record.opening, failures)
     calls, rest = split_calls(record.rows)
     for call in calls:
-        judge.take(call)
+        if call.claim.first.precedes(record.snapshot):
+            # The call was under way when the recording began, so what it saw is not known.
+            judge.apply(chain(call.earlier, call.during, *(batch.changes for batch in call.batches)))
+        else:
+            judge.take(call)
     judge.apply(rest)
     for rotation in judge.rotations.values():
         rotation.give_up(Reason.OPEN)

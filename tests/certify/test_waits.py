@@ -3,7 +3,7 @@
 import pytest
 
 from tenantfair import policy, runs
-from tenantfair.certify import Counts, Reason, Rule
+from tenantfair.certify import Counts, Reason, Rule, recorder
 from tenantfair.certify.verdict import Peak
 from tenantfair.sql import manifest
 from tests.certify.scene import certified, claim
@@ -77,6 +77,33 @@ def test_waits_that_the_recording_cuts_are_counted_and_not_passed(backlogged_dom
     certificate = certified(lambda: claims(backlogged_domain, 3))
     assert certificate.ineligible == {Reason.BEGAN: 2, Reason.OPEN: 1}
     assert (certificate.judged, certificate.waits) == (1, 4)
+
+
+@pytest.mark.parametrize("share", ["starts", "slots"])
+def test_a_claim_is_not_blamed_for_a_write_between_its_start_and_that_of_the_recording(
+    backlogged_domain, monkeypatch, share
+):
+    domain, add_triggers, session = backlogged_domain, recorder.add_triggers, backlogged_domain.session()
+    domain.options(share=share)
+
+    def begin_a_claim(*args, **options):
+        add_triggers(*args, **options)
+        session.execute("BEGIN")
+        assert claim(domain, 20, by=session).scopes == ["hot"] * 20
+        domain.queued("target", 2)
+
+    def play():
+        session.execute("COMMIT")
+        assert claims(domain, 1) == ["target"]
+        domain.queued("late")
+        claim(domain, 20)
+
+    monkeypatch.setattr(recorder, "add_triggers", begin_a_claim)
+    certificate = certified(play)
+
+    assert (certificate.violations, certificate.holds) == ([], True)
+    # The first claim's runs still count against the cap.
+    assert certificate.peaks["hot"] == Peak(38, 50)
 
 
 def test_a_cursor_that_is_set_by_hand_passes_no_wait_across_it(backlogged_domain):

@@ -97,8 +97,10 @@ def test_three_workers_keep_the_limit_and_the_turns_through_a_kill(make_stage, s
     for call in calls:
         tokens, since = min(BURST, tokens + (call["claimed"] - since) * RATE) - 1, call["claimed"]
         assert tokens > -ROUNDING
+    # Under "slots", two cursors go through the tenants, so each tenant can have two turns before the last.
     # A claim reads the clock before its turn at the lock, so neighbours within a burst can be swapped.
-    assert {call["tenant"] for call in calls[before : before + len(NEWCOMERS) + BURST]} >= set(NEWCOMERS)
+    turns = (2 if share == "slots" else 1) * len(NEWCOMERS) + BURST
+    assert {call["tenant"] for call in calls[before : before + turns]} >= set(NEWCOMERS)
     assert (certificate["certified"], certificate["judged"] >= 50) == (True, True), certificate
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import timedelta
 
 import pytest
@@ -78,7 +79,7 @@ class Walk:
         runs.finish([outcome])
 
     def outside(self) -> None:
-        run = self.random.choice([*Run.objects.all(), None])
+        run = self.random.choice([*Run.objects.order_by("id"), None])
         if run is None:
             return
         operation: Callable[..., object] = self.random.choice(
@@ -98,10 +99,15 @@ class Walk:
     def checkpoint(self) -> None:
         lease = self.lease()
         if lease is not None:
-            try:
+            with suppress(StaleClaim):
                 runs.checkpoint(lease, 1)
-            except StaleClaim:
-                self.leases.remove(lease)
+
+    def stop_lost_tasks(self) -> None:
+        """Report each lost lease as its worker would, which frees the slot that a stopping task keeps."""
+        held = set(Run.objects.values_list("claim_token", flat=True))
+        for lease in self.leases:
+            if lease.claim_token not in held:
+                runs.finish([runs.Completed(lease, 1)])
 
     def expire(self) -> None:
         Run.objects.filter(claim_token__isnull=False).update(claimed_at=LONG_AGO)
@@ -155,6 +161,7 @@ def check_walk(seed: int) -> None:
         walk.check()
     walk.check_counts()
     # Debt is worked off and nothing is stuck: everything can still be brought to its end.
+    walk.stop_lost_tasks()
     Run.objects.filter(wake_at__isnull=False).update(wake_at=LONG_AGO)
     walk.change_cap()
     for _ in range(200):

@@ -28,7 +28,10 @@ from example_project.devserver.postgres import PrivateServer
 from tests.long.processes.ledger import VARIABLE, Ledger
 
 ROOT = Path(__file__).resolve().parents[3]
+# Some tests count on a lease or a sleep that outlasts this wait.
 LONGEST_WAIT_SECONDS = 60.0
+# Loading a project takes CPU time, which is scarce while another test's tasks compute.
+LONGEST_START_SECONDS = 300.0
 # Starts a command as PID 1 of a new namespace.
 AS_INIT = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
@@ -111,17 +114,17 @@ class WorkerProcess:
         """Send the signal until the process ends: one that closely follows the first does not count."""
         until(lambda: self.signal(number) or self.process.poll() is not None, "a second signal ends it")
 
-    def exit_code(self) -> int:
+    def exit_code(self, seconds: float = LONGEST_WAIT_SECONDS) -> int:
         try:
-            return self.process.wait(timeout=LONGEST_WAIT_SECONDS)
+            return self.process.wait(timeout=seconds)
         except subprocess.TimeoutExpired:
             raise AssertionError(f"the worker did not end; it said:\n{self.said()}") from None
 
     def said(self) -> str:
         return self.log.read_text(errors="replace")
 
-    def until_said(self, text: str) -> None:
-        until(lambda: text in self.said() or self._ended_without(text), f"the worker says {text!r}")
+    def until_said(self, text: str, seconds: float = LONGEST_WAIT_SECONDS) -> None:
+        until(lambda: text in self.said() or self._ended_without(text), f"the worker says {text!r}", seconds)
 
     def _ended_without(self, text: str) -> bool:
         assert self.process.poll() is None or text in self.said(), (
@@ -204,7 +207,7 @@ class Stage:
         worker = WorkerProcess(process, log, is_init=self.as_init)
         self.workers.append(worker)
         if ready:
-            worker.until_said(" started on ")
+            worker.until_said(" started on ", LONGEST_START_SECONDS)
             worker.worker_pid = next(filter(_is_supervised, children(worker.pid)), worker.pid)
         return worker
 

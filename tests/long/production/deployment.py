@@ -104,7 +104,7 @@ class Deployment:
 
     def call(self, *command):
         process = self._start(*command)
-        assert process.exit_code() == 0, process.said()
+        assert process.exit_code(stage.LONGEST_START_SECONDS) == 0, process.said()
 
     def manage(self, *words):
         self.call("python", "manage.py", *words)

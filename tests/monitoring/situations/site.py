@@ -15,7 +15,7 @@ from tenantfair import monitoring, runs
 from tenantfair.models import Run, WorkerStatus
 from tenantfair.monitoring import Thresholds, findings, trend
 from tenantfair.monitoring.findings import slow
-from tests.long.processes.stage import ROOT, WorkerProcess, until
+from tests.long.processes.stage import LONGEST_START_SECONDS, ROOT, WorkerProcess, until
 from tests.monitoring.situations import tasks
 
 SPEED = 12
@@ -70,7 +70,7 @@ class Site(ExitStack):
         new = WorkerStatus.objects.exclude(pk__in=known)
         listening = new.filter(is_listening=True)
         expected = 1 if "--reserve=0" in options else 2
-        until(lambda: listening.count() >= expected, f"the workers listen; see {log}")
+        until(lambda: listening.count() >= expected, f"the workers listen; see {log}", LONGEST_START_SECONDS)
         return worker
 
     def enqueue(self, tenants, each=1, /, *, task=tasks.work, options=None, **kwargs):

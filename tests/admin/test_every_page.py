@@ -514,3 +514,15 @@ def test_a_subclass_can_list_the_fields_of_a_page_as_columns(acme, settings):
     serve(settings, ["run", "partition", "policy"], ["run"], **options)
 
     open_every_page(acme, ["run", "partition"])
+
+
+@pytest.mark.parametrize("model", ["partition", "run", "batch", "periodictask"])
+def test_every_page_opens_for_staff_whose_admin_returns_none(acme, monkeypatch, model):
+    policy.pause("acme")
+    every_row = PAGES[model].get_queryset
+    monkeypatch.setattr(PAGES[model], "get_queryset", lambda request: every_row(request).none())
+
+    client = staff_without()
+    for name, url, fields in acme.requests():
+        assert send(client, url, fields).status_code < 500, name
+    assert client.get(reverse("admin:tenantfair_dashboard_changelist")).status_code == 200

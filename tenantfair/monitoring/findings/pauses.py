@@ -45,7 +45,8 @@ def of_tenants(figures: Figures, thresholds: Thresholds) -> Iterator[Problem]:
     columns = ("pk", "paused", "moved_to", "paused_until", "queue_pauses")
     first = tenants.filter(paused=True).order_by("pk")[:MOST_TENANTS].values_list(*columns)
     both = first.union(queue_pauses.may_have_long(tenants).values_list(*columns), all=True)
-    rows = {row[0]: row for row in both.order_by("pk")}.values()
+    # Sorted here, because the union of `none()` querysets is a slice, which refuses `order_by()`.
+    rows = {row[0]: row for row in sorted(both)}.values()
     paused = [(key, moved_to, end) for key, is_paused, moved_to, end, _ in rows if is_paused][:MOST_TENANTS]
     # A tenant that has moved to another database stays paused here permanently.
     whole = [key for key, moved_to, _ in paused if moved_to is None]

@@ -85,8 +85,9 @@ BEGIN
     LIMIT 1;
 
     IF room = 0 AND v_rate.opens_at > p_now THEN
-        -- A cap can be full after each start although the rate sets the pace. The latest runs say when a slot is due.
-        SELECT p_now + max(latest.finished_at - latest.last_attempted_at) / cap INTO opens_at
+        -- A cap can be full after each start although the rate sets the pace. The latest runs say how often a slot is
+        -- freed. Counting that from the last token gives the same answer however long the current runs have taken.
+        SELECT v_rate.opens_at - v_rate.token + avg(latest.finished_at - latest.last_attempted_at) / cap INTO opens_at
         FROM tenantfair_latest_finishes(p_tenant.scope_key, 4) AS latest
         WHERE latest.queue_name = p_queue;
         opens_at := coalesce(opens_at, 'infinity');

@@ -68,20 +68,44 @@ def test_between_two_runs_the_cap_with_the_least_room_is_named(admin_client, lim
     assert "Raise the tenant's cap," not in text
 
 
+@pytest.mark.parametrize("running_for", [0, 1800])
 @pytest.mark.parametrize(
-    ("seconds", "expected"), [(1, ("rate_limited", "parent")), (7200, ("at_cap", "tenant"))]
+    ("cap", "seconds", "expected"),
+    [
+        (1, 1, ("rate_limited", "parent")),
+        (1, 3000, ("rate_limited", "parent")),
+        (1, 4000, ("at_cap", "tenant")),
+        (1, 7200, ("at_cap", "tenant")),
+        (2, 6000, ("rate_limited", "parent")),
+        (2, 8000, ("at_cap", "tenant")),
+    ],
 )
-def test_of_a_full_cap_and_a_used_rate_the_one_that_opens_later_is_named(seconds, expected):
+def test_of_a_full_cap_and_a_used_rate_the_one_that_allows_fewer_starts_is_named(
+    cap, seconds, expected, running_for
+):
     policy_in_force()
-    policy.configure("acme", parent="org", cap=1)
-    policy.configure("org", rate="1/h")
-    add_runs("acme", 1, "completed", last_attempted_at=ago(60 + seconds), finished_at=ago(60))
-    add_runs("acme", 2, wake_at=ago(60))
-    claim(1)
+    policy.configure("acme", parent="org", cap=cap)
+    policy.configure("org", rate="1/h", burst=cap)
+    add_runs("acme", 1, "completed", last_attempted_at=ago(7200 + seconds), finished_at=ago(7200))
+    add_runs("acme", cap + 1, wake_at=ago(7200))
+    claim(cap)
+    assert Run.objects.exclude(claim_token=None).update(last_attempted_at=ago(running_for)) == cap
+    Partition.objects.filter(scope_key="org").update(bucket_empty_at=ago(running_for))
 
     why = runs.explain_tenant("acme")
 
     assert (why.reason, why.limited_by) == expected
+
+
+def test_one_slow_run_does_not_put_the_blame_on_a_cap():
+    policy_in_force()
+    policy.configure("acme", cap=1, rate="1/h")
+    for seconds in (10, 10, 4000, 10):
+        add_runs("acme", 1, "completed", last_attempted_at=ago(60 + seconds), finished_at=ago(60))
+    add_runs("acme", 2, wake_at=ago(60))
+    claim(1)
+
+    assert runs.explain_tenant("acme").reason == "rate_limited"
 
 
 def test_a_parent_has_no_cause_because_its_member_is_paused(admin_client):

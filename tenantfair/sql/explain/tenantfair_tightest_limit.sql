@@ -1,8 +1,11 @@
 -- The one limit that a tenant's due runs in a queue wait for, and whose it is. No row if there is none.
 --
--- A pause comes first. Otherwise it is the cap with the least room or the rate with the latest token, whichever opens
--- later. Between two runs every limit has room for a moment, so one that has opened within p_moment still counts, and
--- has a positive `room`. `token` is the time between two starts under a rate.
+-- A pause comes first, then a full cap, then the rate with the latest token. `token` is the time between two starts
+-- under a rate.
+--
+-- With p_moment, it is the limit that sets the pace. Between two runs every limit has room for a moment, so one that
+-- has opened within p_moment still counts, and has a positive `room`. A rate that allows fewer starts than a full cap
+-- is named instead of it.
 CREATE OR REPLACE FUNCTION tenantfair_tightest_limit(
     p_tenant tenantfair_partition, p_parent tenantfair_partition, p_policy tenantfair_policy, p_queue text,
     p_is_admitted boolean, p_now timestamptz, p_moment interval
@@ -84,15 +87,20 @@ BEGIN
     ORDER BY slots.free, slots.rank
     LIMIT 1;
 
-    IF room = 0 AND v_rate.opens_at > p_now THEN
-        -- A cap can be full after each start although the rate sets the pace. The latest runs say how often a slot is
-        -- freed. Counting that from the last token gives the same answer however long the current runs have taken.
-        SELECT v_rate.opens_at - v_rate.token + avg(latest.finished_at - latest.last_attempted_at) / cap INTO opens_at
-        FROM tenantfair_latest_finishes(p_tenant.scope_key, 4) AS latest
-        WHERE latest.queue_name = p_queue;
-        opens_at := coalesce(opens_at, 'infinity');
-    ELSIF room = 0 THEN
-        opens_at := 'infinity';
+    IF room = 0 THEN
+        -- The latest runs say how often a slot is freed. Others may be using up the rate while a long run keeps the
+        -- slot, so under another owner's rate the tenant must also have started a run lately, which sets updated_at.
+        IF p_moment IS NULL OR (
+            v_rate.opens_at > p_now
+            AND (owner = v_rate.owner OR p_tenant.updated_at > p_now - v_rate.token)
+            AND v_rate.token * cap > (
+                SELECT avg(latest.finished_at - latest.last_attempted_at)
+                FROM tenantfair_latest_finishes(p_tenant.scope_key, 4) AS latest
+                WHERE latest.queue_name = p_queue
+            )
+        ) IS NOT TRUE THEN
+            opens_at := 'infinity';
+        END IF;
     ELSIF room > 0 AND p_moment IS NOT NULL AND (v_rate.opens_at > p_now) IS NOT TRUE THEN
         opens_at := tenantfair_full_until(p_tenant, p_queue, owner, room, p_now);
     END IF;

@@ -3,10 +3,13 @@
 import pytest
 from django.utils.html import strip_tags
 
-from tenantfair import policy, runs
+from tenantfair import monitoring, policy, runs
 from tenantfair.db import Database
+from tenantfair.exceptions import WaitRefused
 from tenantfair.models import Partition, Run
+from tenantfair.monitoring import pacing
 from tenantfair.policy import aside
+from tenantfair.runs import watching
 from tests.support.admin_pages import DASHBOARD_URL, page_of, partition_url, partitions_url, run_url
 from tests.support.factories import claim, policy_in_force, worker_status
 from tests.support.monitoring.figures import add_runs, ago
@@ -84,28 +87,68 @@ def test_of_a_full_cap_and_a_used_rate_the_one_that_allows_fewer_starts_is_named
     cap, seconds, expected, running_for
 ):
     policy_in_force()
+    worker_status(threads=20)
     policy.configure("acme", parent="org", cap=cap)
     policy.configure("org", rate="1/h", burst=cap)
     add_runs("acme", 1, "completed", last_attempted_at=ago(7200 + seconds), finished_at=ago(7200))
     add_runs("acme", cap + 1, wake_at=ago(7200))
     claim(cap)
     assert Run.objects.exclude(claim_token=None).update(last_attempted_at=ago(running_for)) == cap
+    Partition.objects.update(updated_at=ago(running_for))
     Partition.objects.filter(scope_key="org").update(bucket_empty_at=ago(running_for))
 
-    why = runs.explain_tenant("acme")
+    why = pacing.explain_tenant("acme", using="default")
 
     assert (why.reason, why.limited_by) == expected
+    assert (why.cap, why.parent) == ((cap, None) if why.reason == "at_cap" else (None, "org"))
 
 
 def test_one_slow_run_does_not_put_the_blame_on_a_cap():
     policy_in_force()
+    worker_status(threads=20)
     policy.configure("acme", cap=1, rate="1/h")
     for seconds in (10, 10, 4000, 10):
         add_runs("acme", 1, "completed", last_attempted_at=ago(60 + seconds), finished_at=ago(60))
     add_runs("acme", 2, wake_at=ago(60))
     claim(1)
 
-    assert runs.explain_tenant("acme").reason == "rate_limited"
+    assert pacing.explain_tenant("acme", using="default").reason == "rate_limited"
+
+
+@pytest.fixture
+def short_run_in_the_only_slot():
+    """Return the lease of a run that has taken its tenant's slot and its group's token."""
+    policy_in_force(lease_recovery="manual")
+    worker_status(threads=20)
+    policy.configure("acme", parent="org", cap=1)
+    policy.configure("org", rate="1/h")
+    add_runs("acme", 1, "completed", last_attempted_at=ago(61), finished_at=ago(60))
+    add_runs("acme", 2, wake_at=ago(60))
+    (lease,) = claim(1).leases
+    assert pacing.explain_tenant("acme", using="default").reason == "rate_limited"
+    return lease
+
+
+def test_a_neighbour_that_uses_up_a_shared_rate_does_not_hide_a_long_run(short_run_in_the_only_slot):
+    # The tenant's last start was two tokens ago, so another member has taken the latest one.
+    Partition.objects.filter(scope_key="acme").update(updated_at=ago(7200))
+
+    assert [wait.cause for wait in monitoring.read().waits()] == ["at_cap"]
+    assert pacing.explain_tenant("acme", using="default").reason == "at_cap"
+
+
+def test_a_rate_does_not_hide_a_wait_that_can_never_end(short_run_in_the_only_slot):
+    waiting = Run.objects.get(claim_token=None, finished_at=None).run_id
+
+    with pytest.raises(WaitRefused, match="the only slots"):
+        watching.require_room_beside(short_run_in_the_only_slot, waiting, "default", is_alone=False)
+
+
+def test_a_rate_does_not_hide_a_lease_that_must_be_reaped(short_run_in_the_only_slot):
+    Run.objects.exclude(claim_token=None).update(claimed_at=ago(1800))
+    waiting = Run.objects.get(claim_token=None, finished_at=None).run_id
+
+    assert runs.explain(waiting).advice.startswith("An expired lease keeps a slot.")
 
 
 def test_a_parent_has_no_cause_because_its_member_is_paused(admin_client):

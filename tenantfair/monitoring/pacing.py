@@ -18,18 +18,18 @@ from tenantfair.tenants import TENANTLESS_SCOPE
 def explain_tenant(tenant_id: str | None, *, using: str) -> runs.Explanation:
     """Return `runs.explain_tenant()`, with the cap or rate that sets the tenant's pace."""
     why, scope_key = runs.explain_tenant(tenant_id, using=using), tenant_id or TENANTLESS_SCOPE
-    is_at_cap = why.reason == "at_cap"
-    is_stuck = why.idle_slots or why.stopping_slots or why.awaits_reap or why.waits_for
-    if why.reason not in {"workers_full", "awaiting_turn", "at_cap"} or (is_at_cap and is_stuck):
+    if why.reason not in {"workers_full", "awaiting_turn", "at_cap"}:
         return why
     database, capacity = Database(using), read_capacity(using)
     with index_scans_only(using):
         loads = measure(database, [scope_key], capacity)
     due = (wait for load in loads for wait in load.waits if wait.cause != "behind_key")
     wait = next((wait for wait in due if wait.queue in (None, why.queue)), None)
-    if wait is None or wait.limited_by is None or (is_at_cap and wait.cause != "rate_limited"):
+    if wait is None or wait.limited_by is None or wait.cause == why.reason:
         return why
-    why = replace(why, cap=None, running=None, idle_slots=None, parent=None, held_by=None)
+    if why.reason == "at_cap":
+        why = replace(why, cap=None, running=None, idle_slots=None, parent=None, held_by=None)
+        why = replace(why, stopping_slots=0, stopping_runs=(), awaits_reap=False)
     why = replace(why, reason=cast(Limit, wait.cause), limited_by=wait.limited_by, max_other_starts=None)
     why = replace(why, has_long_runs=False, held_by_cancelled=False, own_runs_in_way=None)
     if wait.limited_by == "parent":

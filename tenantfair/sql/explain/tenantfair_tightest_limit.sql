@@ -3,9 +3,9 @@
 -- A pause comes first, then a full cap, then the rate with the latest token. `token` is the time between two starts
 -- under a rate.
 --
--- With p_moment, it is the limit that sets the pace. Between two runs every limit has room for a moment, so one that
--- has opened within p_moment still counts, and has a positive `room`. A rate that allows fewer starts than a full cap
--- is named instead of it.
+-- With p_moment, the answer is steady while work flows. Between two runs every limit has room for a moment, so one that
+-- has opened within p_moment still counts, and has a positive `room`. Likewise, a cap can be full for a moment after
+-- each start although a rate allows fewer starts, and then the rate is named.
 CREATE OR REPLACE FUNCTION tenantfair_tightest_limit(
     p_tenant tenantfair_partition, p_parent tenantfair_partition, p_policy tenantfair_policy, p_queue text,
     p_is_admitted boolean, p_now timestamptz, p_moment interval
@@ -88,11 +88,10 @@ BEGIN
     LIMIT 1;
 
     IF room = 0 THEN
-        -- The latest runs say how often a slot is freed. Others may be using up the rate while a long run keeps the
-        -- slot, so under another owner's rate the tenant must also have started a run lately, which sets updated_at.
-        IF p_moment IS NULL OR (
+        -- A grant sets updated_at, and the latest runs say how often a slot is freed.
+        IF (
             v_rate.opens_at > p_now
-            AND (owner = v_rate.owner OR p_tenant.updated_at > p_now - v_rate.token)
+            AND p_tenant.updated_at > p_now - p_moment
             AND v_rate.token * cap > (
                 SELECT avg(latest.finished_at - latest.last_attempted_at)
                 FROM tenantfair_latest_finishes(p_tenant.scope_key, 4) AS latest

@@ -71,80 +71,65 @@ def test_between_two_runs_the_cap_with_the_least_room_is_named(admin_client, lim
     assert "Raise the tenant's cap," not in text
 
 
-@pytest.mark.parametrize("running_for", [0, 1800])
-@pytest.mark.parametrize(
-    ("cap", "seconds", "expected"),
-    [
-        (1, 1, ("rate_limited", "parent")),
-        (1, 3000, ("rate_limited", "parent")),
-        (1, 4000, ("at_cap", "tenant")),
-        (1, 7200, ("at_cap", "tenant")),
-        (2, 6000, ("rate_limited", "parent")),
-        (2, 8000, ("at_cap", "tenant")),
-    ],
-)
-def test_of_a_full_cap_and_a_used_rate_the_one_that_allows_fewer_starts_is_named(
-    cap, seconds, expected, running_for
-):
-    policy_in_force()
+def start_under_a_cap_and_a_rate(*, cap=1, durations=(1,)):
+    """Fill the tenant's cap and use up its group's rate. Return the first lease."""
+    policy_in_force(lease_recovery="manual")
     worker_status(threads=20)
     policy.configure("acme", parent="org", cap=cap)
     policy.configure("org", rate="1/h", burst=cap)
-    add_runs("acme", 1, "completed", last_attempted_at=ago(7200 + seconds), finished_at=ago(7200))
-    add_runs("acme", cap + 1, wake_at=ago(7200))
-    claim(cap)
-    assert Run.objects.exclude(claim_token=None).update(last_attempted_at=ago(running_for)) == cap
-    Partition.objects.update(updated_at=ago(running_for))
-    Partition.objects.filter(scope_key="org").update(bucket_empty_at=ago(running_for))
+    for seconds in durations:
+        add_runs("acme", 1, "completed", last_attempted_at=ago(60 + seconds), finished_at=ago(60))
+    add_runs("acme", cap + 1, wake_at=ago(60))
+    leases = claim(cap).leases
+    assert len(leases) == cap
+    # In the future, so that the runs have only just started however long the test takes.
+    Partition.objects.filter(scope_key="acme").update(updated_at=ago(-3600))
+    return leases[0]
+
+
+@pytest.mark.parametrize("token_age", [0, 1800])
+@pytest.mark.parametrize(
+    ("cap", "durations", "expected"),
+    [
+        (1, [1], "rate_limited"),
+        (1, [3000], "rate_limited"),
+        (1, [10, 10, 4000, 10], "rate_limited"),
+        (1, [4000], "at_cap"),
+        (1, [], "at_cap"),
+        (2, [6000], "rate_limited"),
+        (2, [8000], "at_cap"),
+    ],
+)
+def test_just_after_a_start_the_limit_that_allows_fewer_starts_is_named(cap, durations, expected, token_age):
+    start_under_a_cap_and_a_rate(cap=cap, durations=durations)
+    Partition.objects.filter(scope_key="org").update(bucket_empty_at=ago(token_age))
 
     why = pacing.explain_tenant("acme", using="default")
 
-    assert (why.reason, why.limited_by) == expected
-    assert (why.cap, why.parent) == ((cap, None) if why.reason == "at_cap" else (None, "org"))
+    details = {"at_cap": ("tenant", cap, None), "rate_limited": ("parent", None, "org")}[expected]
+    assert (why.reason, why.limited_by, why.cap, why.parent) == (expected, *details)
+    assert [wait.cause for wait in monitoring.read().waits()] == [expected]
 
 
-def test_one_slow_run_does_not_put_the_blame_on_a_cap():
-    policy_in_force()
-    worker_status(threads=20)
-    policy.configure("acme", cap=1, rate="1/h")
-    for seconds in (10, 10, 4000, 10):
-        add_runs("acme", 1, "completed", last_attempted_at=ago(60 + seconds), finished_at=ago(60))
-    add_runs("acme", 2, wake_at=ago(60))
-    claim(1)
+def test_a_rate_does_not_hide_a_cap_that_stays_full(admin_client):
+    start_under_a_cap_and_a_rate()
+    Partition.objects.filter(scope_key="acme").update(updated_at=ago(60))
 
-    assert pacing.explain_tenant("acme", using="default").reason == "rate_limited"
-
-
-@pytest.fixture
-def short_run_in_the_only_slot():
-    """Return the lease of a run that has taken its tenant's slot and its group's token."""
-    policy_in_force(lease_recovery="manual")
-    worker_status(threads=20)
-    policy.configure("acme", parent="org", cap=1)
-    policy.configure("org", rate="1/h")
-    add_runs("acme", 1, "completed", last_attempted_at=ago(61), finished_at=ago(60))
-    add_runs("acme", 2, wake_at=ago(60))
-    (lease,) = claim(1).leases
-    assert pacing.explain_tenant("acme", using="default").reason == "rate_limited"
-    return lease
-
-
-def test_a_neighbour_that_uses_up_a_shared_rate_does_not_hide_a_long_run(short_run_in_the_only_slot):
-    # The tenant's last start was two tokens ago, so another member has taken the latest one.
-    Partition.objects.filter(scope_key="acme").update(updated_at=ago(7200))
-
-    assert [wait.cause for wait in monitoring.read().waits()] == ["at_cap"]
+    for url in (DASHBOARD_URL, partitions_url(), partition_url("acme")):
+        assert '">at its cap</span>' in admin_client.get(url).text, url
     assert pacing.explain_tenant("acme", using="default").reason == "at_cap"
 
 
-def test_a_rate_does_not_hide_a_wait_that_can_never_end(short_run_in_the_only_slot):
+def test_a_rate_does_not_hide_a_wait_that_can_never_end():
+    lease = start_under_a_cap_and_a_rate()
     waiting = Run.objects.get(claim_token=None, finished_at=None).run_id
 
     with pytest.raises(WaitRefused, match="the only slots"):
-        watching.require_room_beside(short_run_in_the_only_slot, waiting, "default", is_alone=False)
+        watching.require_room_beside(lease, waiting, "default", is_alone=False)
 
 
-def test_a_rate_does_not_hide_a_lease_that_must_be_reaped(short_run_in_the_only_slot):
+def test_a_rate_does_not_hide_a_lease_that_must_be_reaped():
+    start_under_a_cap_and_a_rate()
     Run.objects.exclude(claim_token=None).update(claimed_at=ago(1800))
     waiting = Run.objects.get(claim_token=None, finished_at=None).run_id
 

@@ -101,7 +101,7 @@ BEGIN
             opens_at := 'infinity';
         END IF;
     ELSIF room > 0 AND p_moment IS NOT NULL AND (v_rate.opens_at > p_now) IS NOT TRUE THEN
-        opens_at := tenantfair_full_until(p_tenant, p_queue, owner, room, p_now);
+        opens_at := tenantfair_full_until(p_tenant, p_queue, owner, room);
     END IF;
 
     reason := 'at_cap';
@@ -130,7 +130,7 @@ $tenantfair_paused_by$;
 
 -- Until when the cap of p_owner was full, if its p_free slots have all been freed since the tenant's last start.
 CREATE OR REPLACE FUNCTION tenantfair_full_until(
-    p_tenant tenantfair_partition, p_queue text, p_owner text, p_free integer, p_now timestamptz
+    p_tenant tenantfair_partition, p_queue text, p_owner text, p_free integer
 )
     RETURNS timestamptz
     LANGUAGE plpgsql
@@ -146,10 +146,11 @@ BEGIN
     IF p_free > c_most THEN
         RETURN NULL;
     ELSIF p_owner = 'queue_limit' THEN
+        -- A run may have finished after the statement began. The range only selects the index that has the order.
         v_finishes := ARRAY (
             SELECT latest.finished_at
             FROM (
-                SELECT finished_at, queue_name FROM tenantfair_run WHERE finished_at <= p_now
+                SELECT finished_at, queue_name FROM tenantfair_run WHERE finished_at < 'infinity'
                 ORDER BY finished_at DESC LIMIT c_finishes_of_all
             ) AS latest
             WHERE latest.queue_name = p_queue

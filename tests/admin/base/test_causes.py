@@ -53,6 +53,7 @@ def test_every_page_names_the_same_limit(admin_client, limit, label, is_of_one_t
             "at its cap in a queue",
             "cap in the queue",
         ),
+        (lambda: policy.limit_queue("default", cap=1), "queue at its cap", "Raise the queue's limit"),
     ],
 )
 def test_between_two_runs_the_cap_with_the_least_room_is_named(admin_client, limit, label, advice):

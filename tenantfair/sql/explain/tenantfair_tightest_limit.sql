@@ -5,7 +5,7 @@
 --
 -- With p_moment, the answer is steady while work flows. Between two runs every limit has room for a moment, so one that
 -- has opened within p_moment still counts, and has a positive `room`. Likewise, a cap can be full for a moment after
--- each start although a rate allows fewer starts, and then the rate is named.
+-- each start although one slot keeps up with a rate, and then the rate is named.
 CREATE OR REPLACE FUNCTION tenantfair_tightest_limit(
     p_tenant tenantfair_partition, p_parent tenantfair_partition, p_policy tenantfair_policy, p_queue text,
     p_is_admitted boolean, p_now timestamptz, p_moment interval
@@ -88,11 +88,12 @@ BEGIN
     LIMIT 1;
 
     IF room = 0 THEN
-        -- A grant sets updated_at, and the latest runs say how often a slot is freed.
+        -- A grant sets updated_at, and the latest runs say how often a slot is freed. Only one slot counts, because runs
+        -- that never end may hold the others.
         IF (
             v_rate.opens_at > p_now
             AND p_tenant.updated_at > p_now - p_moment
-            AND v_rate.token * cap > (
+            AND v_rate.token > (
                 SELECT avg(latest.finished_at - latest.last_attempted_at)
                 FROM tenantfair_latest_finishes(p_tenant.scope_key, 4) AS latest
                 WHERE latest.queue_name = p_queue

@@ -97,11 +97,11 @@ def start_under_a_cap_and_a_rate(*, cap=1, durations=(1,)):
         (1, [10, 10, 4000, 10], "rate_limited"),
         (1, [4000], "at_cap"),
         (1, [], "at_cap"),
-        (2, [6000], "rate_limited"),
+        (2, [3000], "rate_limited"),
         (2, [8000], "at_cap"),
     ],
 )
-def test_just_after_a_start_the_limit_that_allows_fewer_starts_is_named(cap, durations, expected, token_age):
+def test_just_after_a_start_a_rate_is_named_if_one_slot_keeps_up_with_it(cap, durations, expected, token_age):
     start_under_a_cap_and_a_rate(cap=cap, durations=durations)
     Partition.objects.filter(scope_key="org").update(bucket_empty_at=ago(token_age))
 
@@ -119,6 +119,15 @@ def test_a_rate_does_not_hide_a_cap_that_stays_full(admin_client):
     for url in (DASHBOARD_URL, partitions_url(), partition_url("acme")):
         assert '">at its cap</span>' in admin_client.get(url).text, url
     assert pacing.explain_tenant("acme", using="default").reason == "at_cap"
+
+
+def test_a_rate_does_not_hide_a_cap_with_one_slot_that_still_works():
+    working = start_under_a_cap_and_a_rate(cap=10, durations=[4000])
+    Run.objects.exclude(claim_token=None).exclude(run_id=working.run_id).update(claimed_at=ago(1800))
+    Run.objects.filter(claim_token=None, finished_at=None).update(wake_at=ago(7200))
+
+    assert [wait.cause for wait in monitoring.read().waits()] == ["at_cap"]
+    assert pacing.explain_tenant("acme", using="default").advice.startswith("An expired lease keeps a slot.")
 
 
 def test_a_rate_does_not_hide_a_wait_that_can_never_end():

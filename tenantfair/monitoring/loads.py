@@ -71,6 +71,15 @@ class Wait:
     cap: int | None = None
     # It is positive between two runs, when the limit has just let go.
     room: int = 0
+    # Whose rate seems to set the pace, although a cap is full. It is an estimate, which no check may use.
+    paced_by: LimitOwner | None = None
+
+    @property
+    def shown(self) -> Wait:
+        """The wait as the pages name it, with the rate that sets the pace instead of a full cap."""
+        if self.cause == "at_cap" and self.paced_by:
+            return replace(self, cause="rate_limited", limited_by=self.paced_by, cap=None)
+        return self
 
     @property
     def unexplained(self) -> timedelta:
@@ -197,15 +206,15 @@ def _counts(row: dict[str, Any]) -> dict[str, Count]:
 
 def _waits(row: dict[str, Any], capacity: Capacity) -> Iterator[Wait]:
     names = ("queues", "due_since", "ready_since", "limits", "owners", "caps", "rooms", "opened_at", "tokens")
-    columns = zip(*(row[name] or () for name in names), strict=True)
-    for queue, since, ready_since, limit, owner, cap, room, opened_at, token in columns:
+    columns = zip(*(row[name] or () for name in (*names, "paced_by")), strict=True)
+    for queue, since, ready_since, limit, owner, cap, room, opened_at, token, paced_by in columns:
         workers = capacity.cause(queue, row["scope_key"])
         wait = Wait(row["scope_key"], queue, workers, since, row["now"] - since, _NO_TIME, workers=workers)
         threads = sum(worker.threads for worker in capacity.serving(queue))
         # If a token waits for a thread for longer than the next one takes to come, the workers set the pace.
         has_thread = workers == "awaiting_turn" or (room and token and row["now"] - opened_at < token)
         if limit and (not room or (has_thread and since < opened_at and (cap or 1) <= threads)):
-            yield replace(wait, cause=limit, limited_by=owner, cap=cap, room=room)
+            yield replace(wait, cause=limit, limited_by=owner, cap=cap, room=room, paced_by=paced_by)
         # A member without a run of its own is not being served, whatever its group holds.
         elif row["running"] and workers == "workers_full":
             yield wait

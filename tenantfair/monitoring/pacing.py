@@ -23,7 +23,7 @@ def explain_tenant(tenant_id: str | None, *, using: str) -> runs.Explanation:
     database, capacity = Database(using), read_capacity(using)
     with index_scans_only(using):
         loads = measure(database, [scope_key], capacity)
-    due = (wait for load in loads for wait in load.waits if wait.cause != "behind_key")
+    due = (wait.shown for load in loads for wait in load.waits if wait.cause != "behind_key")
     wait = next((wait for wait in due if wait.queue in (None, why.queue)), None)
     if wait is None or wait.limited_by is None or wait.cause == why.reason:
         return why

@@ -43,10 +43,10 @@ def cause_label(cause: Reason | Cause, owner: str | None = None) -> str:
 
 def causes(waits: Iterable[Wait], *, of_queues: bool = False) -> dict[Wait, SafeString]:
     """Return the badge of each wait. In a queue's row, one tenant's limit must not read as the queue's."""
-    waits, cells = list(waits), {}
-    capped = [wait.scope_key for wait in waits if wait.cause == "at_cap" and not of_queues]
+    shown, cells = {wait: wait.shown for wait in waits}, {}
+    capped = [wait.scope_key for wait in shown.values() if wait.cause == "at_cap" and not of_queues]
     inspections = policy.inspect_many(capped, count_limit=1, using=current_alias())
-    for wait in waits:
+    for measured, wait in shown.items():
         owner = wait.limited_by
         label = cause_label(wait.cause, owner)
         is_of_one = owner in _OF_ONE_TENANT or (wait.cause, owner) == ("at_cap", "queue")
@@ -56,7 +56,7 @@ def causes(waits: Iterable[Wait], *, of_queues: bool = False) -> dict[Wait, Safe
         is_in_time = wait.cause == "workers_full" and target is not None and wait.wait <= target
         cell = badge("in_time" if is_in_time else wait.cause, label)
         detail = _idle_slots(wait, inspections[wait.scope_key]) if wait.scope_key in capped else ""
-        cells[wait] = with_detail(cell, detail) if detail else cell
+        cells[measured] = with_detail(cell, detail) if detail else cell
     return cells
 
 

@@ -5,12 +5,15 @@
 --
 -- With p_moment, the answer is steady while work flows. Between two runs every limit has room for a moment, so one that
 -- has opened within p_moment still counts, and has a positive `room`. Likewise, a cap can be full for a moment after
--- each start although one slot keeps up with a rate, and then the rate is named.
+-- each start although one slot keeps up with a rate. `paced_by` is then the owner of that rate. It is only an estimate,
+-- so `reason` still names the cap.
 CREATE OR REPLACE FUNCTION tenantfair_tightest_limit(
     p_tenant tenantfair_partition, p_parent tenantfair_partition, p_policy tenantfair_policy, p_queue text,
     p_is_admitted boolean, p_now timestamptz, p_moment interval
 )
-    RETURNS TABLE (reason text, owner text, cap integer, room integer, opens_at timestamptz, token interval)
+    RETURNS TABLE (
+        reason text, owner text, cap integer, room integer, opens_at timestamptz, token interval, paced_by text
+    )
     LANGUAGE plpgsql
     STABLE
     ROWS 1
@@ -35,7 +38,7 @@ BEGIN
             THEN tenantfair_paused_by(p_tenant.scope_key, p_queue)
     END;
     IF owner IS NOT NULL THEN
-        RETURN QUERY SELECT 'paused', owner, NULL::integer, 0, 'infinity'::timestamptz, NULL::interval;
+        RETURN QUERY SELECT 'paused', owner, NULL::integer, 0, 'infinity'::timestamptz, NULL::interval, NULL::text;
         RETURN;
     END IF;
 
@@ -88,18 +91,15 @@ BEGIN
     LIMIT 1;
 
     IF room = 0 THEN
-        -- A grant sets updated_at, and the latest runs say how often a slot is freed. Only one slot counts, because runs
+        opens_at := 'infinity';
+        -- A grant sets updated_at, and the recent runs say how often a slot is freed. Only one slot counts, because runs
         -- that never end may hold the others.
-        IF (
-            v_rate.opens_at > p_now
-            AND p_tenant.updated_at > p_now - p_moment
-            AND v_rate.token > (
-                SELECT avg(latest.finished_at - latest.last_attempted_at)
-                FROM tenantfair_latest_finishes(p_tenant.scope_key, 4) AS latest
-                WHERE latest.queue_name = p_queue
-            )
-        ) IS NOT TRUE THEN
-            opens_at := 'infinity';
+        IF v_rate.opens_at > p_now AND p_tenant.updated_at > p_now - p_moment AND v_rate.token > (
+            SELECT avg(latest.finished_at - latest.last_attempted_at)
+            FROM tenantfair_latest_finishes(p_tenant.scope_key, 4) AS latest
+            WHERE latest.queue_name = p_queue AND latest.finished_at > p_now - p_moment - v_rate.token
+        ) THEN
+            paced_by := v_rate.owner;
         END IF;
     ELSIF room > 0 AND p_moment IS NOT NULL AND (v_rate.opens_at > p_now) IS NOT TRUE THEN
         opens_at := tenantfair_full_until(p_tenant, p_queue, owner, room);

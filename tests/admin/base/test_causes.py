@@ -109,7 +109,22 @@ def test_just_after_a_start_a_rate_is_named_if_one_slot_keeps_up_with_it(cap, du
 
     details = {"at_cap": ("tenant", cap, None), "rate_limited": ("parent", None, "org")}[expected]
     assert (why.reason, why.limited_by, why.cap, why.parent) == (expected, *details)
-    assert [wait.cause for wait in monitoring.read().waits()] == [expected]
+    assert [wait.shown.cause for wait in monitoring.read().waits()] == [expected]
+
+
+def test_a_rate_never_hides_a_full_cap_from_monitoring(admin_client):
+    start_under_a_cap_and_a_rate()
+
+    assert [(wait.cause, wait.limited_by) for wait in monitoring.read().waits()] == [("at_cap", "tenant")]
+    for url in (DASHBOARD_URL, partitions_url(), partition_url("acme")):
+        assert '">group rate limited</span>' in admin_client.get(url).text, url
+
+
+def test_short_runs_of_long_ago_do_not_make_a_rate_the_cause():
+    start_under_a_cap_and_a_rate()
+    Run.objects.filter(status="completed").update(last_attempted_at=ago(7201), finished_at=ago(7200))
+
+    assert pacing.explain_tenant("acme", using="default").reason == "at_cap"
 
 
 def test_a_rate_does_not_hide_a_cap_that_stays_full(admin_client):
